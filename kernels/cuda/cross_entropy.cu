@@ -11,33 +11,8 @@
 // Each block processes one row. The maximum and the sum of exponentials are computed in one pass: the sum is rescaled
 // when the maximum grows (Milakov and Gimelshein, 1805.02867).
 
+#include "normalizer.cuh"
 #include "quads.cuh"
-
-constexpr u32 THREADS = 1024;
-
-// The sum of exponentials so far, relative to the largest logit so far.
-struct Normalizer {
-    float top = -INFINITY, sum = 0.0f;
-
-    __device__ __forceinline__ void add(const float (&logit)[4], u32 count) {
-        float largest = logit[0];
-#pragma unroll
-        for (u32 i = 1; i < 4; ++i) largest = i < count ? Max()(largest, logit[i]) : largest;
-        if (largest > top) {
-            sum *= expf(top - largest);
-            top = largest;
-        }
-#pragma unroll
-        for (u32 i = 0; i < 4; ++i) sum += i < count ? expf(logit[i] - top) : 0.0f;
-    }
-
-    // Combines the values of all threads of the block. Each thread gets the result.
-    __device__ __forceinline__ void combine() {
-        const float mine = top;
-        top = block_max<THREADS>(mine);
-        sum = block_sum<THREADS>(sum * expf(mine - top));
-    }
-};
 
 // The first `kept` logits of a row. head.rs chooses `kept`, a multiple of 4. Each thread only reads what it wrote.
 extern __shared__ float4 kept_logits[];

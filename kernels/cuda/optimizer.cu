@@ -1,9 +1,10 @@
 // Operations on the flat vector that holds all adapters, so that no list of tensors is needed. One thread an element.
 //
-//   adamw         AdamW (Loshchilov and Hutter, 1711.05101)   16 bytes read, 12 written; in f64, each state rounded once
-//   add_scaled    x += scale * y                              8 bytes read, 4 written; product and sum rounded each
-//   narrow_sums   f32 to bf16, before sums are sent           4 bytes read, 2 written; to nearest, ties to even
-//   widen_sums    bf16 to f32, after they are received        2 bytes read, 4 written; exact
+//   adamw           AdamW (Loshchilov and Hutter, 1711.05101)   16 bytes read, 12 written; in f64, each state rounded once
+//   add_scaled      x += scale * y                              8 bytes read, 4 written; product and sum rounded each
+//   moving_average  x += weight * (y - x)                       8 bytes read, 4 written; each operation rounded
+//   narrow_sums     f32 to bf16, before sums are sent           4 bytes read, 2 written; to nearest, ties to even
+//   widen_sums      bf16 to f32, after they are received        2 bytes read, 4 written; exact
 //
 // Multiplications and additions are not fused, so the results have the same bits as on the CPU backend.
 
@@ -31,6 +32,11 @@ extern "C" __global__ void __launch_bounds__(THREADS)
 extern "C" __global__ void __launch_bounds__(THREADS) add_scaled(float *x, float scale, const float *y, u64 len) {
     const u64 i = u64(blockIdx.x) * THREADS + threadIdx.x;
     if (i < len) x[i] = __fadd_rn(x[i], __fmul_rn(scale, y[i]));
+}
+
+extern "C" __global__ void __launch_bounds__(THREADS) moving_average(float *x, const float *y, float weight, u64 len) {
+    const u64 i = u64(blockIdx.x) * THREADS + threadIdx.x;
+    if (i < len) x[i] = __fadd_rn(x[i], __fmul_rn(weight, __fsub_rn(y[i], x[i])));
 }
 
 extern "C" __global__ void __launch_bounds__(THREADS) narrow_sums(const float *from, bf16 *to, u64 len) {

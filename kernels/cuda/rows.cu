@@ -1,7 +1,8 @@
-// Operations that copy or add whole rows. All are limited by memory bandwidth, and each byte moves once:
+// Operations that copy, scale or add whole rows. All are limited by memory bandwidth, and each byte moves once:
 //
 //     gather_rows    embedding and loss rows   reads N rows and indices, writes N rows; 1 multiplication an element
 //     scatter_rows   its gradient              reads N rows and T indices, writes T rows; no arithmetic
+//     scale_rows     a factor for each row     reads N rows and factors, writes N rows; 1 multiplication an element
 //     add            x += y                    reads 2 values an element, writes 1; 1 addition an element
 #include "team.cuh"
 
@@ -28,6 +29,20 @@ __device__ __forceinline__ void gather_rows(const T *table, const u32 *rows, flo
         scaled_row<T, WIDTH<T>>(from, scale, to, cols, team);
     } else {
         scaled_row<T, 1>(from, scale, to, cols, team);
+    }
+}
+
+// x[i] *= factors[i]. Each team processes one row.
+template <typename T>
+__device__ __forceinline__ void scale_rows(T *x, const float *factors, u32 rows, u32 cols, u32 bits) {
+    const Team team(bits);
+    const u32 row = blockIdx.x * team.in_block + team.index;
+    if (row >= rows) return;
+    x += u64(row) * cols;
+    if (cols % WIDTH<T> == 0) {
+        scaled_row<T, WIDTH<T>>(x, factors[row], x, cols, team);
+    } else {
+        scaled_row<T, 1>(x, factors[row], x, cols, team);
     }
 }
 
@@ -90,6 +105,10 @@ template <typename T> __device__ __forceinline__ void add(T *x, const T *y, u64 
     extern "C" __global__ void __launch_bounds__(TEAM_THREADS) scatter_rows##SUFFIX(                                  \
         const T *d_out, const u32 *inverse, T *d_x, u32 total, u32 cols, u32 bits) {                                  \
         scatter_rows(d_out, inverse, d_x, total, cols, bits);                                                         \
+    }                                                                                                                 \
+    extern "C" __global__ void __launch_bounds__(TEAM_THREADS) scale_rows##SUFFIX(                                    \
+        T *x, const float *factors, u32 rows, u32 cols, u32 bits) {                                                   \
+        scale_rows(x, factors, rows, cols, bits);                                                                     \
     }                                                                                                                 \
     extern "C" __global__ void __launch_bounds__(TEAM_THREADS) add##SUFFIX(T *x, const T *y, u64 len) {               \
         add(x, y, len);                                                                                               \

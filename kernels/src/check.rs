@@ -110,6 +110,19 @@ pub(crate) fn attention<M: Shaped>(
     length(operation, "log_sum_exp", saved, rows * attention.heads)
 }
 
+/// Checks the hidden states of a distance at a head with `inp` columns, the number of its results, and its gradient.
+pub(crate) fn distance<M: Shaped>(
+    operation: &'static str,
+    hidden: &M,
+    inp: usize,
+    results: usize,
+    d_hidden: &M,
+) -> Result<()> {
+    shape(operation, "hidden", hidden, hidden.rows(), inp)?;
+    shape(operation, "d_hidden", d_hidden, hidden.rows(), inp)?;
+    length(operation, "the result", results, hidden.rows())
+}
+
 /// Checks that a layout has a sample for each sequence, no empty sequence, and a shared prefix only if the backend supports it.
 pub(crate) fn packing(layout: &PackedLayout, shares_prefixes: bool) -> Result<()> {
     let bounds = layout.bounds();

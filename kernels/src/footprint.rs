@@ -64,6 +64,9 @@ pub trait Footprint: Debug + Send + Sync + 'static {
 
     /// Scratch memory of [`crate::Layers::linear_cross_entropy`] with the gradient of `rows` hidden states of `hidden` elements.
     fn cross_entropy(&self, rows: usize, vocab: usize, hidden: usize) -> Vec<usize>;
+
+    /// Scratch memory of [`crate::Layers::linear_divergence`] and of [`crate::Layers::linear_emd`], likewise.
+    fn distances(&self, rows: usize, vocab: usize, hidden: usize) -> Vec<usize>;
 }
 
 /// Device memory used by driver, libraries and other processes, not by the run's own buffers.

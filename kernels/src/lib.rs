@@ -33,8 +33,8 @@ pub mod conformance;
 pub mod reference;
 
 pub use contract::{
-    AdamW, AttentionShape, Backend, Bucket, Buffers, Decoding, Direction, Dropout, FLAG_NOT_FINITE, FrozenWeights,
-    GatedActivation, Layers, LoraPath, NormKind, Optimization, Segment, Target,
+    AdamW, AttentionShape, Backend, Bucket, Buffers, Decoding, Direction, Divergence, Dropout, Emd, FLAG_NOT_FINITE,
+    FrozenWeights, GatedActivation, Layers, LoraPath, NormKind, Optimization, Segment, Target,
 };
 pub use error::KernelError;
 pub use footprint::{Footprint, LowRank, OtherMemory};

@@ -7,7 +7,7 @@
 
 use ballast_kernels::conformance::{Precision, Source};
 use ballast_kernels::cuda::{CudaBackend, Storage, probe};
-use ballast_kernels::{Backend, Buffers, FrozenWeights, KernelError, Layers};
+use ballast_kernels::{Backend, Buffers, Divergence, Emd, FrozenWeights, KernelError, Layers};
 
 fn backend(storage: Storage) -> CudaBackend {
     CudaBackend::new(0, storage).unwrap()
@@ -47,8 +47,8 @@ mod short {
         };
     }
 
-    suite!(f32, Storage::F32, Precision::F32; rows norm linear rotary attention decoding gated head optimizer);
-    suite!(bf16, Storage::Bf16, Precision::Bf16; rows norm linear rotary attention decoding gated head optimizer);
+    suite!(f32, Storage::F32, Precision::F32; rows norm linear rotary attention decoding gated head distances optimizer);
+    suite!(bf16, Storage::Bf16, Precision::Bf16; rows norm linear rotary attention decoding gated head distances optimizer);
 }
 
 /// The description contains the settings of cuBLASLt's algorithms, but not their unused bytes.
@@ -189,6 +189,27 @@ fn a_second_chunk_of_logits_gives_what_the_first_gives() {
         assert!((d_hidden[row] - d_hidden[like]).abs() <= d_hidden[like].abs() / 64.0, "{d_hidden:?}");
     }
     assert!(losses[1] != losses[0] && (d_hidden[1] - d_hidden[0]).abs() > d_hidden[0].abs() / 64.0);
+}
+
+/// The same for distances: the ninth row is in a second chunk, and equals the fourth.
+#[test]
+fn distances_of_a_later_chunk_are_those_of_the_first() {
+    let b = backend(Storage::Bf16);
+    let (like, vocab) = ([0_u8, 1, 2, 3, 4, 5, 6, 7, 3], 700_000);
+    let weight = [[1.0, -1.0].as_slice(), &Source::new(4).floats(vocab - 2, 1.0)].concat();
+    let head = b.pack_linear(weight, vocab, 1, None).unwrap();
+    let states = |step: f32| b.upload_activations(&like.map(|row| step * f32::from(1 + row)), 9, 1).unwrap();
+    let targets = b.upload_indices(&like.map(|row| u32::from(row % 2))).unwrap();
+    let mut results = [(); 2].map(|()| (b.reals(9).unwrap(), states(0.0)));
+    let [mse, emd] = &mut results;
+    b.linear_divergence(&states(0.25), &states(-0.5), &head, Divergence::Mse, &mut mse.0, &mut mse.1).unwrap();
+    b.linear_emd(&states(0.25), &head, &targets, Emd::Exact, &mut emd.0, &mut emd.1).unwrap();
+    for (distances, d_hidden) in &results {
+        for values in [b.read_reals(distances).unwrap(), b.read_activations(d_hidden).unwrap()] {
+            let is_like = |row: usize| (values[8] - values[row]).abs() <= values[row].abs() / 64.0;
+            assert!(is_like(3) && !is_like(0), "{values:?}");
+        }
+    }
 }
 
 #[test]

@@ -100,6 +100,19 @@ fn adamw() {
 }
 
 #[test]
+fn moving_average() {
+    fn averaged<B: Backend>(b: &B, average: &[f32], values: &[f32]) -> Vec<u32> {
+        let mut average = b.upload_reals(average).unwrap();
+        b.moving_average(&mut average, &b.upload_reals(values).unwrap(), 0.1).unwrap();
+        bits(&b.read_reals(&average).unwrap())
+    }
+    let (average, values) = (gradient(1, 5003), gradient(2, 5003));
+    let unfused: Vec<f32> = average.iter().zip(&values).map(|(x, y)| x + 0.1 * (y - x)).collect();
+    assert_eq!(averaged(&cpu(), &average, &values), bits(&unfused));
+    assert_eq!(averaged(&cuda(), &average, &values), bits(&unfused));
+}
+
+#[test]
 fn squared_norm() {
     for len in [3, 16, 1000, 16_384, 16_385, 100_003] {
         let values = Source::new(len as u32).floats(len, 3.0);

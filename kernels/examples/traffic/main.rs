@@ -14,6 +14,7 @@
 
 mod attention;
 mod case;
+mod distances;
 mod llmc;
 mod memory;
 mod products;
@@ -40,6 +41,7 @@ fn cases(size: Size, storage: Storage) -> Vec<Case> {
     all.extend(memory::gated_cases(size, storage));
     all.extend(products::lora_cases(size, storage));
     all.extend(products::head_cases(size, storage));
+    all.extend(distances::cases(size, storage));
     all.extend(attention::cases(size, storage));
     if storage == Storage::Bf16 {
         all.extend(memory::flat_cases(size));

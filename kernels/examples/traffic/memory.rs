@@ -51,6 +51,9 @@ pub(crate) fn row_cases(size: Size, storage: Storage) -> Vec<Case> {
         Case::new("add", &shape, vec![typed("add", 3 * elements * bytes)], move |b| {
             b.add(&mut matrix(b, tokens, hidden)?, &matrix(b, tokens, hidden)?)
         }),
+        Case::new("scale_rows", &shape, vec![typed("scale_rows", 2 * elements * bytes + 4 * tokens)], move |b| {
+            b.scale_rows(&mut matrix(b, tokens, hidden)?, &noise(tokens))
+        }),
         rotary(hidden / HEAD),
         rotary(4),
     ]
@@ -144,6 +147,9 @@ pub(crate) fn flat_cases(size: Size) -> Vec<Case> {
         }),
         Case::new("add_scaled", &[len], kernel("add_scaled", 12), move |b| {
             b.add_scaled(&mut b.reals(len)?, 0.5, &b.reals(len)?, 0)
+        }),
+        Case::new("moving_average", &[len], kernel("moving_average", 12), move |b| {
+            b.moving_average(&mut b.reals(len)?, &b.reals(len)?, 0.1)
         }),
         Case::new("narrow", &[len], kernel("narrow_sums", 6), move |b| b.narrow(&b.reals(len)?, &mut b.halves(len)?)),
         Case::new("widen", &[len], kernel("widen_sums", 6), move |b| b.widen(&b.halves(len)?, &mut b.reals(len)?, 0)),

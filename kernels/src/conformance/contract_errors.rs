@@ -3,8 +3,8 @@
 use super::ok;
 use super::source::{poisoned, poisoned_reals};
 use crate::{
-    AdamW, AttentionShape, Backend, Bucket, Direction, GatedActivation, KernelError, LoraPath, NormKind, PackedLayout,
-    Segment, Target,
+    AdamW, AttentionShape, Backend, Bucket, Direction, Divergence, Emd, GatedActivation, KernelError, LoraPath,
+    NormKind, PackedLayout, Segment, Target,
 };
 
 /// Checks that the call failed with a shape error that names the operation.
@@ -94,10 +94,17 @@ fn heads_and_rows<B: Backend>(b: &B) {
     refused("linear_cross_entropy", b.linear_cross_entropy(&out, &head, &beyond, &mut losses, None));
     refused("log_probabilities", b.log_probabilities(&out, &head, &beyond, &mut losses));
     refused("logits", b.logits(&out, &head, &mut losses));
+    refused("scale_rows", b.scale_rows(&mut x, &[1.0; 3]));
+    let (mut d_out, targets) = (poisoned(b, 2, 3), ok(b.upload_indices(&[0, 3])));
+    refused("linear_divergence", b.linear_divergence(&out, &x, &head, Divergence::Kl, &mut losses, &mut d_out));
+    refused("linear_divergence", b.linear_divergence(&out, &d_out, &head, Divergence::Mse, &mut losses, &mut x));
+    refused("linear_emd", b.linear_emd(&out, &head, &beyond, Emd::Exact, &mut losses, &mut d_out));
+    refused("linear_emd", b.linear_emd(&out, &head, &targets, Emd::Exact, &mut poisoned_reals(b, 3), &mut d_out));
 }
 
 fn optimizer<B: Backend>(b: &B) {
     let gradient = poisoned_reals(b, 10);
+    refused("moving_average", b.moving_average(&mut poisoned_reals(b, 9), &gradient, 0.5));
     let (mut sums, mut flags) = (ok(b.integers(10)), ok(b.integers(2)));
     let segment = |range, exponent| Segment { range, exponent };
     for segments in [

@@ -12,6 +12,7 @@ mod attention;
 mod contract_errors;
 mod decoding;
 mod device;
+pub(crate) mod distances;
 mod exact;
 pub(crate) mod frozen;
 mod gated;
@@ -128,6 +129,7 @@ pub fn families<B: Backend>() -> Vec<(&'static str, Family<B>)> {
         ("decoding", decoding::compare),
         ("gated", gated::compare),
         ("head", head::compare),
+        ("distances", distances::compare),
         ("optimizer", optimizer::compare),
     ]
 }
@@ -211,7 +213,7 @@ macro_rules! conformance_suite {
         mod $module {
             use super::*;
             $crate::conformance_suite!(@families $backend, [$($twin)?], $precision;
-                rows norm linear rotary attention decoding gated head optimizer);
+                rows norm linear rotary attention decoding gated head distances optimizer);
 
             #[test]
             fn fixed_point() {

@@ -43,6 +43,11 @@ pub(super) fn compare<B: Backend>(b: &B) -> Vec<Comparison> {
         assert!((norm - want).abs() <= 1e-12 * want, "squared_norm of {len}: {norm} {want}");
         // Compared as f32 with the others; the f64 check is above.
         all.push(Comparison::real(format!("squared_norm {len}"), vec![norm as f32], vec![want], 1.0));
+
+        let mut average = x;
+        ok(b.moving_average(&mut average, &y, 0.375));
+        let want = values.iter().zip(&y_values).map(|(x, y)| 0.625 * x + 0.375 * y).collect();
+        all.push(Comparison::real(format!("moving_average {len}"), ok(b.read_reals(&average)), want, 4.0));
     }
     all
 }

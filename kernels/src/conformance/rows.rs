@@ -1,4 +1,4 @@
-//! Embedding, gather, scatter, add.
+//! Embedding, gather, scatter, add, scale.
 
 use super::source::poisoned;
 use super::{Comparison, Source, ok};
@@ -35,6 +35,11 @@ pub(super) fn compare<B: Backend>(b: &B) -> Vec<Comparison> {
         ok(b.add(&mut x, &y));
         let want = x_stored.iter().zip(&y_stored).map(|(x, y)| x + y).collect();
         all.push(Comparison::stored(format!("add {case}"), ok(b.read_activations(&x)), want, 2.0));
+
+        let (mut y, factors) = (y, Source::new(101).floats(rows, 2.0));
+        ok(b.scale_rows(&mut y, &factors));
+        let want = reference::scale_rows(&y_stored, &factors);
+        all.push(Comparison::stored(format!("scale_rows {case}"), ok(b.read_activations(&y)), want, 1.0));
     }
     all
 }

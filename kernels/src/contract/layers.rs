@@ -1,6 +1,8 @@
 //! Forward and backward pass.
 
-use super::{AttentionShape, Direction, FrozenWeights, GatedActivation, LoraPath, NormKind, Result, Target};
+use super::{
+    AttentionShape, Direction, Divergence, Emd, FrozenWeights, GatedActivation, LoraPath, NormKind, Result, Target,
+};
 
 /// The operations of a decoder's layers and its output head, forward and backward.
 pub trait Layers: FrozenWeights {
@@ -143,15 +145,7 @@ pub trait Layers: FrozenWeights {
     fn scatter_rows(&self, d_out: &Self::Activations, rows: &Self::Indices, d_x: &mut Self::Activations) -> Result<()>;
 
     /// `x[i] *= factors[i]`, with a factor for each row.
-    fn scale_rows(&self, x: &mut Self::Activations, factors: &[f32]) -> Result<()> {
-        let mut values = self.read_activations(x)?;
-        let cols = values.len() / factors.len().max(1);
-        for (row, factor) in values.chunks_exact_mut(cols.max(1)).zip(factors) {
-            row.iter_mut().for_each(|value| *value *= factor);
-        }
-        *x = self.upload_activations(&values, factors.len(), cols)?;
-        Ok(())
-    }
+    fn scale_rows(&self, x: &mut Self::Activations, factors: &[f32]) -> Result<()>;
 
     /// Output head and cross-entropy. The vocabulary is processed in chunks, so the logits never exist as a whole. `hidden: [N, H]`,
     /// `losses: [N]` (nats, per position). `d_hidden`, if given, receives the gradient of the *sum* of the losses. The head is frozen.
@@ -171,6 +165,31 @@ pub trait Layers: FrozenWeights {
         head: &Self::Linear,
         targets: &Self::Indices,
         out: &mut Self::Reals,
+    ) -> Result<()>;
+
+    /// How far the logits of `hidden` are from those of `reference`, the hidden states of a reference model with the same head. Both are
+    /// `[N, H]`, `losses: [N]`. `d_hidden` receives the gradient of the *sum* of the losses. Equal operands give exact zeros. Logits exist
+    /// for a chunk of rows at a time.
+    fn linear_divergence(
+        &self,
+        hidden: &Self::Activations,
+        reference: &Self::Activations,
+        head: &Self::Linear,
+        kind: Divergence,
+        losses: &mut Self::Reals,
+        d_hidden: &mut Self::Activations,
+    ) -> Result<()>;
+
+    /// The earth mover's distance from the predicted distribution of each row to its target, chunked likewise. `distances: [N]`, each in
+    /// `[0, 2]`. `d_hidden` receives the gradient of the *sum* of the distances.
+    fn linear_emd(
+        &self,
+        hidden: &Self::Activations,
+        head: &Self::Linear,
+        targets: &Self::Indices,
+        kind: Emd,
+        distances: &mut Self::Reals,
+        d_hidden: &mut Self::Activations,
     ) -> Result<()>;
 
     /// The logits of a few rows, `[N * vocab]`, for decoding and for complete distributions.

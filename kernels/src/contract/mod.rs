@@ -187,6 +187,31 @@ pub enum Direction {
     Backward,
 }
 
+/// How the logits of a model are compared with those of a reference model.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Divergence {
+    /// The mean over the vocabulary of the squared differences.
+    Mse,
+    /// `KL(reference ‖ model)` of the distributions, in nats.
+    Kl,
+}
+
+/// A form of the earth mover's distance to one target token (Lu et al., 2412.06843). Moving probability between tokens costs the cosine
+/// distance of their rows of the head. With rows of unit length, `e` is the target's row and `E` the mean row under the predicted
+/// distribution. Rows of zeros stay zero.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Emd {
+    /// `‖E - e‖² / 2`: a reconstruction of the paper's bound.
+    LowerBound,
+    /// `e · (e - E)`, which is `1 - e · E`. For one target, the upper bound of EMO (Ren et al., 2310.04691) is the same.
+    Exact,
+}
+
+impl Emd {
+    /// Rows of the head are divided by their norm, but by no less than this.
+    pub(crate) const LEAST_NORM: f32 = 1e-8;
+}
+
 /// Settings of one AdamW update.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct AdamW {

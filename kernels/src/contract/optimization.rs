@@ -32,6 +32,9 @@ pub trait Optimization: Buffers {
     /// as `x` has, from element `first` on.
     fn add_scaled(&self, x: &mut Self::Reals, scale: f32, y: &Self::Reals, first: usize) -> Result<()>;
 
+    /// `average += weight * (values - average)`. Difference, product and sum are rounded separately.
+    fn moving_average(&self, average: &mut Self::Reals, values: &Self::Reals, weight: f32) -> Result<()>;
+
     /// Copies all of `from` over the elements of `to` from `first` on.
     fn copy_reals(&self, from: &Self::Reals, to: &mut Self::Reals, first: usize) -> Result<()>;
 

@@ -1,6 +1,6 @@
 //! Memory use of the CPU backend.
 
-use super::{attention, attention_backward, head, linear};
+use super::{attention, attention_backward, distances, head, linear};
 use crate::Storage;
 use crate::contract::AttentionShape;
 use crate::footprint::{Footprint, LowRank};
@@ -106,5 +106,9 @@ impl Footprint for CpuFootprint {
 
     fn cross_entropy(&self, rows: usize, vocab: usize, hidden: usize) -> Vec<usize> {
         head::scratch(rows, vocab, hidden).map(bytes).to_vec()
+    }
+
+    fn distances(&self, rows: usize, vocab: usize, hidden: usize) -> Vec<usize> {
+        distances::scratch(rows, vocab, hidden).map(bytes).to_vec()
     }
 }

@@ -21,7 +21,7 @@ const COLUMNS: usize = 1024;
 
 /// Distance between rows of logits, in elements: one cache line more than a row. Rows that are a large power of two apart would share a few
 /// cache sets.
-fn stride(columns: usize) -> usize {
+pub(super) fn stride(columns: usize) -> usize {
     columns.next_multiple_of(LANES) + LANES
 }
 

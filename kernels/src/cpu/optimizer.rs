@@ -53,6 +53,16 @@ pub(crate) fn add_scaled(b: &CpuBackend, x: &mut Vector, scale: f32, y: &Vector,
     Ok(())
 }
 
+pub(crate) fn moving_average(b: &CpuBackend, average: &mut Vector, values: &Vector, weight: f32) -> Result<()> {
+    check::length("moving_average", "values", values.len(), average.len())?;
+    let piece = b.threads.rows_per_piece(average.len(), 1);
+    let items = average.data_mut().chunks_mut(piece).zip(values.data().chunks(piece)).collect();
+    b.threads.for_each(items, |(average, values): (&mut [f32], &[f32])| {
+        average.iter_mut().zip(values).for_each(|(average, value)| *average += weight * (value - *average));
+    });
+    Ok(())
+}
+
 pub(crate) fn copy(from: &Vector, to: &mut Vector, first: usize) -> Result<()> {
     check::range("copy_reals", first, from.len(), to.len())?;
     to.data_mut()[first..first + from.len()].copy_from_slice(from.data());

@@ -1,9 +1,9 @@
-//! Operations that copy or add whole rows.
+//! Operations that copy, scale or add whole rows.
 
 use super::CpuBackend;
 use super::buffers::{IndexVector, Matrix};
 use super::check::{below, length, shape};
-use super::simd::vectorized;
+use super::simd::{self, vectorized};
 use super::view::{View, ViewMut};
 use super::weights::Table;
 use crate::contract::Result;
@@ -43,6 +43,20 @@ pub(crate) fn add(b: &CpuBackend, x: &mut Matrix, y: &Matrix) -> Result<()> {
         for (mut x, y) in x.chunks(cols).zip(y.chunks(cols)) {
             let y = y.f32(b);
             x.update(a, |x| add_into(x, y));
+        }
+    });
+    Ok(())
+}
+
+pub(crate) fn scale(b: &CpuBackend, x: &mut Matrix, factors: &[f32]) -> Result<()> {
+    length("scale_rows", "factors", factors.len(), x.rows)?;
+    let cols = x.cols;
+    let piece = b.threads.rows_per_piece(x.rows, cols);
+    let items = x.view_mut().chunks(piece * cols).zip(factors.chunks(piece)).collect();
+    b.threads.for_each(items, |(x, factors): (ViewMut<'_>, &[f32])| {
+        let mut scratch = vec![0.0; cols];
+        for (mut row, &factor) in x.chunks(cols).zip(factors) {
+            row.update(&mut scratch, |row| simd::scale(row, factor));
         }
     });
     Ok(())

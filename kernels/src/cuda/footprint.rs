@@ -1,6 +1,6 @@
 //! Memory use of the CUDA backend.
 
-use super::{Storage, attention, blas, fixed, head, lora, rows};
+use super::{Storage, attention, blas, distances, fixed, head, lora, rows};
 use crate::contract::AttentionShape;
 use crate::footprint::{Footprint, LowRank, OtherMemory};
 use crate::free_list::rounded;
@@ -86,5 +86,10 @@ impl Footprint for CudaFootprint {
     fn cross_entropy(&self, rows: usize, vocab: usize, _: usize) -> Vec<usize> {
         let scratch = head::Scratch::new(rows, vocab, self.storage, true);
         [scratch.logits].into_iter().chain(scratch.gradients).collect()
+    }
+
+    fn distances(&self, rows: usize, vocab: usize, hidden: usize) -> Vec<usize> {
+        let (sizes, narrow) = distances::scratch(rows, vocab, hidden, self.storage);
+        sizes.into_iter().chain(narrow).collect()
     }
 }

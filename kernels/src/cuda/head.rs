@@ -10,8 +10,8 @@ use super::weights::FrozenLinear;
 use super::{Arg, CudaBackend, Grid, Storage, linear};
 use crate::contract::Result;
 
-/// Threads of a block of cross_entropy.cu.
-const THREADS: u32 = 1024;
+/// Threads of a block that processes a row of logits, as in normalizer.cuh.
+pub(super) const THREADS: u32 = 1024;
 /// Maximum size of logits and their gradient (but at least one row), in bytes.
 const SCRATCH_BYTES: usize = 64 << 20;
 
@@ -34,7 +34,7 @@ pub(super) fn chunk_rows(vocab: usize, storage: Storage) -> usize {
 /// Sizes of the buffers for a chunk of logits, in bytes.
 pub(super) struct Scratch {
     /// Rows of a chunk.
-    rows: usize,
+    pub(super) rows: usize,
     pub(super) logits: usize,
     /// Size of their gradient, if it is computed and does not overwrite them.
     pub(super) gradients: Option<usize>,
@@ -55,7 +55,7 @@ fn kept_logits(vocab: usize, shared: usize) -> usize {
 }
 
 /// Rows `first..first + count` of a matrix.
-fn rows(b: &CudaBackend, matrix: &Matrix, first: usize, count: usize) -> View {
+pub(super) fn rows(b: &CudaBackend, matrix: &Matrix, first: usize, count: usize) -> View {
     let bytes = first * matrix.cols * b.storage().bytes();
     View { ptr: matrix.buffer.ptr() + bytes as u64, rows: count, ..matrix.view(b) }
 }

@@ -17,6 +17,7 @@ mod blas;
 mod buffers;
 #[allow(unsafe_code)] // Calls into the driver.
 mod device;
+mod distances;
 mod fixed;
 mod footprint;
 mod gated;

@@ -44,6 +44,12 @@ pub(super) fn add_scaled(b: &CudaBackend, x: &mut Vector, scale: f32, y: &Vector
     b.launch("optimizer", "add_scaled", false, Grid::elements(len, THREADS), &args)
 }
 
+pub(super) fn moving_average(b: &CudaBackend, average: &mut Vector, values: &Vector, weight: f32) -> Result<()> {
+    length("moving_average", "values", values.len(), average.len())?;
+    let args = [average.into(), values.into(), weight.into(), (values.len() as u64).into()];
+    b.launch("optimizer", "moving_average", false, Grid::elements(values.len(), THREADS), &args)
+}
+
 pub(super) fn copy(b: &CudaBackend, from: &Vector, to: &mut Vector, first: usize) -> Result<()> {
     check::range("copy_reals", first, from.len(), to.len())?;
     b.device().copy(to.at(first), from.buffer.ptr(), from.len() * size_of::<f32>())

@@ -1,7 +1,8 @@
-//! Operations that copy or add whole rows.
+//! Operations that copy, scale or add whole rows.
 
 use super::CudaBackend;
-use super::arguments::Grid;
+use super::arguments::{Arg, Grid};
+use super::blas::View;
 use super::buffers::{IndexVector, Matrix};
 use super::check::{length, shape};
 use super::team::{THREADS, Team};
@@ -13,24 +14,24 @@ const FILE: &str = "rows";
 pub(super) fn embedding(b: &CudaBackend, table: &Table, ids: &IndexVector, scale: f32, out: &mut Matrix) -> Result<()> {
     shape("embedding", "out", out, ids.len, table.cols)?;
     ids.below("embedding", "ids", table.rows)?;
-    scaled_gather(b, table.data.ptr(), ids, scale, out)
+    scaled_gather(b, table.data.ptr(), ids.into(), scale, out.view(b))
 }
 
 pub(super) fn gather(b: &CudaBackend, x: &Matrix, rows: &IndexVector, out: &mut Matrix) -> Result<()> {
     shape("gather_rows", "out", out, rows.len, x.cols)?;
     rows.below("gather_rows", "rows", x.rows)?;
-    scaled_gather(b, x.buffer.ptr(), rows, 1.0, out)
+    scaled_gather(b, x.buffer.ptr(), rows.into(), 1.0, out.view(b))
 }
 
 /// `out[i] = scale * table[rows[i]]`.
-fn scaled_gather(b: &CudaBackend, table: u64, rows: &IndexVector, scale: f32, out: &mut Matrix) -> Result<()> {
+pub(super) fn scaled_gather(b: &CudaBackend, table: u64, rows: Arg, scale: f32, out: View) -> Result<()> {
     let (count, cols) = (out.rows, out.cols);
     let team = Team::new(cols, b.storage());
     let args = [
         table.into(),
-        rows.into(),
+        rows,
         scale.into(),
-        out.into(),
+        Arg::Ptr(out.ptr),
         (count as u32).into(),
         (cols as u32).into(),
         team.bits.into(),
@@ -63,4 +64,12 @@ pub(super) fn add(b: &CudaBackend, x: &mut Matrix, y: &Matrix) -> Result<()> {
     let elements = x.rows * x.cols;
     let packs = elements.div_ceil(16 / b.storage().bytes());
     b.launch(FILE, "add", true, Grid::elements(packs, THREADS), &[x.into(), y.into(), (elements as u64).into()])
+}
+
+pub(super) fn scale(b: &CudaBackend, x: &mut Matrix, factors: &[f32]) -> Result<()> {
+    let (rows, cols) = (x.rows, x.cols);
+    length("scale_rows", "factors", factors.len(), rows)?;
+    let (factors, team) = (b.upload(factors, "factors of rows")?, Team::new(cols, b.storage()));
+    let args = [x.into(), (&factors).into(), (rows as u32).into(), (cols as u32).into(), team.bits.into()];
+    b.launch(FILE, "scale_rows", true, team.grid(rows, 1), &args)
 }

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::conformance::Source;
-use crate::{AttentionShape, Direction, GatedActivation, NormKind, PackedLayout};
+use crate::{AttentionShape, Direction, Divergence, Emd, GatedActivation, NormKind, PackedLayout};
 
 /// Compares `gradient` with the central differences of `sum(d_out * f(x))` in every element of `x`.
 fn check(what: &str, x: &[f64], d_out: &[f64], gradient: &[f64], f: impl Fn(&[f64]) -> Vec<f64>) {
@@ -129,4 +129,19 @@ fn row_selection() {
     let rows = [4, 0, 3];
     let (x, d) = (source.reals(5 * 3), source.reals(3 * 3));
     check("gather", &x, &d, &scatter_rows(&d, 3, &rows, 5), |x| gather_rows(x, 3, &rows));
+}
+
+#[test]
+fn distances_at_the_head() {
+    let mut source = Source::new(20);
+    let (weight, bias, x, other) = (source.reals(7 * 4), source.reals(7), source.reals(3 * 4), source.reals(3 * 4));
+    let head = Head { weight: &weight, bias: Some(&bias), inp: 4, rounding: Rounding::Exact };
+    for kind in [Divergence::Mse, Divergence::Kl] {
+        let f = |x: &[f64]| head.divergence(x, &other, kind);
+        check(&format!("{kind:?}"), &x, &[1.0; 3], &f(&x).1, |x| f(x).0);
+    }
+    for kind in [Emd::LowerBound, Emd::Exact] {
+        let f = |x: &[f64]| head.emd(x, &[6, 0, 3], kind);
+        check(&format!("{kind:?}"), &x, &[1.0; 3], &f(&x).1, |x| f(x).0);
+    }
 }

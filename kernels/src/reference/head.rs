@@ -9,7 +9,7 @@ pub fn logits(hidden: &[f64], rows: usize, weight: &[f64], vocab: usize, bias: O
     linear(shape, hidden, weight, bias, None).0
 }
 
-fn log_sum_exp(logits: &[f64]) -> f64 {
+pub(super) fn log_sum_exp(logits: &[f64]) -> f64 {
     let max = logits.iter().copied().fold(f64::NEG_INFINITY, f64::max);
     max + logits.iter().map(|logit| (logit - max).exp()).sum::<f64>().ln()
 }

@@ -117,3 +117,10 @@ pub fn gated_backward(d_out: &[f64], gate: &[f64], up: &[f64], activation: Gated
     })
     .unzip()
 }
+
+/// Each row times its factor.
+#[must_use]
+pub fn scale_rows(x: &[f64], factors: &[f32]) -> Vec<f64> {
+    let rows = x.chunks_exact(x.len() / factors.len()).zip(factors);
+    rows.flat_map(|(row, &factor)| row.iter().map(move |x| x * f64::from(factor))).collect()
+}

@@ -237,6 +237,10 @@ impl Footprint for Bf16 {
         let chunk = rows.min((64 << 20) / (6 * vocab));
         vec![chunk * vocab * 4, chunk * vocab * 2]
     }
+
+    fn distances(&self, rows: usize, vocab: usize, hidden: usize) -> Vec<usize> {
+        self.cross_entropy(rows, vocab, hidden).repeat(2)
+    }
 }
 
 /// The shape of SmolLM2-135M, with a smaller vocabulary and fewer positions to save time.

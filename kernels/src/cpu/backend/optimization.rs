@@ -32,6 +32,10 @@ impl Optimization for CpuBackend {
         optimizer::add_scaled(self, x, scale, y, first)
     }
 
+    fn moving_average(&self, average: &mut Vector, values: &Vector, weight: f32) -> Result<()> {
+        optimizer::moving_average(self, average, values, weight)
+    }
+
     fn copy_reals(&self, from: &Vector, to: &mut Vector, first: usize) -> Result<()> {
         optimizer::copy(from, to, first)
     }

@@ -3,8 +3,8 @@
 mod shared_prefix;
 
 use super::{CpuBackend, Isa};
-use crate::conformance::{Precision, Source, families, short_families};
-use crate::{AttentionShape, Backend, Buffers, FrozenWeights, Layers, PackedLayout, Storage};
+use crate::conformance::{Precision, Source, distances, families, short_families};
+use crate::{AttentionShape, Backend, Buffers, Footprint, FrozenWeights, Layers, PackedLayout, Storage};
 
 crate::conformance_suite!(one_thread, CpuBackend::new(1).unwrap(), Precision::F32);
 crate::conformance_suite!(two_threads, CpuBackend::new(2).unwrap(), Precision::F32);
@@ -118,6 +118,19 @@ fn logits_never_exist_whole() {
     assert!(scratch <= 5 << 20, "{scratch} bytes");
 }
 
+#[test]
+fn distances_go_through_the_rows_in_chunks() {
+    let b = CpuBackend::new(2).unwrap();
+    let (rows, hidden, vocab) = (1100, 4, 200);
+    for comparison in distances::random(&b, &mut Source::new(4), (rows, hidden, vocab, true)) {
+        comparison.check(Precision::F32);
+    }
+    let (peak, planned) = (b.memory().peak, b.footprint().distances(rows, vocab, hidden).iter().sum::<usize>());
+    let operands = 4 * rows * hidden * size_of::<f32>();
+    assert!((planned..planned + operands).contains(&peak), "{peak} bytes, {planned} planned");
+    assert!(peak < rows * vocab * size_of::<f32>());
+}
+
 /// If a model is certain, the target's probability is nearly one, and the other tokens contribute little to the gradient. The target must
 /// not cancel these contributions, nor may impossible tokens affect the others.
 #[test]
@@ -183,7 +196,7 @@ fn the_description_names_what_matters() {
 /// Compares the loops for this machine's best instruction set with those of the baseline.
 #[test]
 fn bits_do_not_depend_on_the_instruction_set() {
-    use super::{attention, dropout, fixed, gated, norm, rotary, simd};
+    use super::{attention, dropout, fixed, gated, logit_rows, norm, rotary, simd};
     let mut source = Source::new(3);
     for len in [2, 15, 16, 31, 33, 127, 576, 1000] {
         let (x, y, z) = (source.floats(len, 2.0), source.floats(len, 2.0), source.floats(len, 2.0));
@@ -220,6 +233,13 @@ fn bits_do_not_depend_on_the_instruction_set() {
         );
         both(&|out| norm::norm_group_backward(&x, &y, &x, 1.0, 0.7, true, out), &|out| {
             norm::norm_group_backward::baseline(&x, &y, &x, 1.0, 0.7, true, out);
+        });
+        both(&logit_rows::softmax, &logit_rows::softmax::baseline);
+        both(&|out| out[0] = logit_rows::kl(out, &mut x.clone()), &|out| {
+            out[0] = logit_rows::kl::baseline(out, &mut x.clone());
+        });
+        both(&|out| out[0] = logit_rows::mean_cost(out, &mut x.clone(), &y, 1), &|out| {
+            out[0] = logit_rows::mean_cost::baseline(out, &mut x.clone(), &y, 1);
         });
         let philox = crate::Philox::dropout(1, 2);
         both(&|out| dropout::mask_row(philox, 3, 4, 5, 1 << 31, 2.0, &x, out), &|out| {

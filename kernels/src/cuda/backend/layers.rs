@@ -1,9 +1,11 @@
 //! [`Layers`] of the CUDA backend.
 
-use crate::contract::{AttentionShape, Direction, GatedActivation, Layers, LoraPath, NormKind, Result, Target};
+use crate::contract::{
+    AttentionShape, Direction, Divergence, Emd, GatedActivation, Layers, LoraPath, NormKind, Result, Target,
+};
 use crate::cuda::buffers::{IndexVector, Matrix, Packing, Vector};
 use crate::cuda::weights::{FrozenLinear, RotaryTable, Table};
-use crate::cuda::{CudaBackend, attention, gated, head, linear, norm, rotary, rows};
+use crate::cuda::{CudaBackend, attention, distances, gated, head, linear, norm, rotary, rows};
 
 impl Layers for CudaBackend {
     fn embedding(&self, table: &Table, ids: &IndexVector, scale: f32, out: &mut Matrix) -> Result<()> {
@@ -125,6 +127,10 @@ impl Layers for CudaBackend {
         rows::scatter(self, d_out, rows, d_x)
     }
 
+    fn scale_rows(&self, x: &mut Matrix, factors: &[f32]) -> Result<()> {
+        rows::scale(self, x, factors)
+    }
+
     fn linear_cross_entropy(
         &self,
         hidden: &Matrix,
@@ -144,6 +150,30 @@ impl Layers for CudaBackend {
         out: &mut Vector,
     ) -> Result<()> {
         head::log_probabilities(self, hidden, head, targets, out)
+    }
+
+    fn linear_divergence(
+        &self,
+        hidden: &Matrix,
+        reference: &Matrix,
+        head: &FrozenLinear,
+        kind: Divergence,
+        losses: &mut Vector,
+        d_hidden: &mut Matrix,
+    ) -> Result<()> {
+        distances::divergence(self, hidden, reference, head, kind, losses, d_hidden)
+    }
+
+    fn linear_emd(
+        &self,
+        hidden: &Matrix,
+        head: &FrozenLinear,
+        targets: &IndexVector,
+        kind: Emd,
+        distances: &mut Vector,
+        d_hidden: &mut Matrix,
+    ) -> Result<()> {
+        distances::emd(self, hidden, head, targets, kind, distances, d_hidden)
     }
 
     fn logits(&self, hidden: &Matrix, head: &FrozenLinear, out: &mut Vector) -> Result<()> {

@@ -30,6 +30,10 @@ impl Optimization for CudaBackend {
         optimizer::add_scaled(self, x, scale, y, first)
     }
 
+    fn moving_average(&self, average: &mut Vector, values: &Vector, weight: f32) -> Result<()> {
+        optimizer::moving_average(self, average, values, weight)
+    }
+
     fn copy_reals(&self, from: &Vector, to: &mut Vector, first: usize) -> Result<()> {
         optimizer::copy(self, from, to, first)
     }

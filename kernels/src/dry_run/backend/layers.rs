@@ -1,6 +1,8 @@
 //! [`Layers`] of the dry run.
 
-use crate::contract::{AttentionShape, Direction, GatedActivation, Layers, LoraPath, NormKind, Result, Target};
+use crate::contract::{
+    AttentionShape, Direction, Divergence, Emd, GatedActivation, Layers, LoraPath, NormKind, Result, Target,
+};
 use crate::dry_run::{DryRun, Held, Linear, Matrix, Table, Vector};
 use crate::footprint::{Footprint, LowRank};
 
@@ -119,6 +121,10 @@ impl<F: Footprint> Layers for DryRun<F> {
         self.scratch(&self.footprint.scatter_rows(d_x.rows))
     }
 
+    fn scale_rows(&self, _: &mut Matrix, factors: &[f32]) -> Result<()> {
+        self.vector(factors.len()).map(drop)
+    }
+
     fn linear_cross_entropy(
         &self,
         hidden: &Matrix,
@@ -133,6 +139,30 @@ impl<F: Footprint> Layers for DryRun<F> {
     /// Takes no more memory than cross-entropy.
     fn log_probabilities(&self, hidden: &Matrix, head: &Linear, _: &Vector, _: &mut Vector) -> Result<()> {
         self.scratch(&self.footprint.cross_entropy(hidden.rows, head.weight.rows, head.weight.cols))
+    }
+
+    fn linear_divergence(
+        &self,
+        hidden: &Matrix,
+        _: &Matrix,
+        head: &Linear,
+        _: Divergence,
+        _: &mut Vector,
+        _: &mut Matrix,
+    ) -> Result<()> {
+        self.scratch(&self.footprint.distances(hidden.rows, head.weight.rows, head.weight.cols))
+    }
+
+    fn linear_emd(
+        &self,
+        hidden: &Matrix,
+        head: &Linear,
+        _: &Vector,
+        _: Emd,
+        _: &mut Vector,
+        _: &mut Matrix,
+    ) -> Result<()> {
+        self.scratch(&self.footprint.distances(hidden.rows, head.weight.rows, head.weight.cols))
     }
 
     fn logits(&self, _: &Matrix, _: &Linear, _: &mut Vector) -> Result<()> {

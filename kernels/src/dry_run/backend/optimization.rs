@@ -17,6 +17,10 @@ impl<F: Footprint> Optimization for DryRun<F> {
         Ok(())
     }
 
+    fn moving_average(&self, _: &mut Vector, _: &Vector, _: f32) -> Result<()> {
+        Ok(())
+    }
+
     fn copy_reals(&self, _: &Vector, _: &mut Vector, _: usize) -> Result<()> {
         Ok(())
     }

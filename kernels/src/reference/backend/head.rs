@@ -2,9 +2,9 @@
 
 use super::ReferenceBackend;
 use super::buffers::{FrozenLinear, Matrix};
-use crate::check::{below, length, shape};
-use crate::contract::Result;
-use crate::reference;
+use crate::check::{self, below, length, shape};
+use crate::contract::{Divergence, Emd, Result};
+use crate::reference::{self, Head, Rounding};
 
 fn check_targets(
     operation: &'static str,
@@ -58,5 +58,41 @@ pub(super) fn logits(hidden: &Matrix, head: &FrozenLinear, out: &mut Vec<f64>) -
     length("logits", "out", out.len(), hidden.rows * head.out())?;
     let (weight, bias) = (&head.weight.values, head.bias.as_deref());
     *out = reference::logits(&hidden.values, hidden.rows, weight, head.out(), bias);
+    Ok(())
+}
+
+fn exact(head: &FrozenLinear) -> Head<'_> {
+    Head { weight: &head.weight.values, bias: head.bias.as_deref(), inp: head.inp(), rounding: Rounding::Exact }
+}
+
+pub(super) fn divergence(
+    b: &ReferenceBackend,
+    hidden: &Matrix,
+    reference: &Matrix,
+    head: &FrozenLinear,
+    kind: Divergence,
+    losses: &mut Vec<f64>,
+    d_hidden: &mut Matrix,
+) -> Result<()> {
+    check::distance("linear_divergence", hidden, head.inp(), losses.len(), d_hidden)?;
+    shape("linear_divergence", "reference", reference, hidden.rows, hidden.cols)?;
+    let (values, gradient) = exact(head).divergence(&hidden.values, &reference.values, kind);
+    (*losses, d_hidden.values) = (values, b.stored(gradient));
+    Ok(())
+}
+
+pub(super) fn emd(
+    b: &ReferenceBackend,
+    hidden: &Matrix,
+    head: &FrozenLinear,
+    targets: &[u32],
+    kind: Emd,
+    distances: &mut Vec<f64>,
+    d_hidden: &mut Matrix,
+) -> Result<()> {
+    check_targets("linear_emd", hidden, head, targets, distances.len())?;
+    shape("linear_emd", "d_hidden", d_hidden, hidden.rows, hidden.cols)?;
+    let (values, gradient) = exact(head).emd(&hidden.values, targets, kind);
+    (*distances, d_hidden.values) = (values, b.stored(gradient));
     Ok(())
 }

@@ -1,7 +1,9 @@
 //! [`Layers`] of the reference backend.
 
 use crate::check::{below, ensure, length, shape};
-use crate::contract::{AttentionShape, Direction, GatedActivation, Layers, LoraPath, NormKind, Result, Target};
+use crate::contract::{
+    AttentionShape, Direction, Divergence, Emd, GatedActivation, Layers, LoraPath, NormKind, Result, Target,
+};
 use crate::reference;
 use crate::reference::backend::buffers::{FrozenLinear, Matrix, Packing, RotaryTable, Table};
 use crate::reference::backend::{ReferenceBackend, attention, head, linear};
@@ -168,6 +170,12 @@ impl Layers for ReferenceBackend {
         Ok(())
     }
 
+    fn scale_rows(&self, x: &mut Matrix, factors: &[f32]) -> Result<()> {
+        length("scale_rows", "factors", factors.len(), x.rows)?;
+        x.values = self.stored(reference::scale_rows(&x.values, factors));
+        Ok(())
+    }
+
     fn linear_cross_entropy(
         &self,
         hidden: &Matrix,
@@ -187,6 +195,30 @@ impl Layers for ReferenceBackend {
         out: &mut Vec<f64>,
     ) -> Result<()> {
         head::log_probabilities(hidden, head, targets, out)
+    }
+
+    fn linear_divergence(
+        &self,
+        hidden: &Matrix,
+        reference: &Matrix,
+        head: &FrozenLinear,
+        kind: Divergence,
+        losses: &mut Vec<f64>,
+        d_hidden: &mut Matrix,
+    ) -> Result<()> {
+        head::divergence(self, hidden, reference, head, kind, losses, d_hidden)
+    }
+
+    fn linear_emd(
+        &self,
+        hidden: &Matrix,
+        head: &FrozenLinear,
+        targets: &Vec<u32>,
+        kind: Emd,
+        distances: &mut Vec<f64>,
+        d_hidden: &mut Matrix,
+    ) -> Result<()> {
+        head::emd(self, hidden, head, targets, kind, distances, d_hidden)
     }
 
     fn logits(&self, hidden: &Matrix, head: &FrozenLinear, out: &mut Vec<f64>) -> Result<()> {

@@ -34,6 +34,12 @@ impl Optimization for ReferenceBackend {
         Ok(())
     }
 
+    fn moving_average(&self, average: &mut Vec<f64>, values: &Vec<f64>, weight: f32) -> Result<()> {
+        length("moving_average", "values", values.len(), average.len())?;
+        average.iter_mut().zip(values).for_each(|(average, value)| *average += f64::from(weight) * (value - *average));
+        Ok(())
+    }
+
     fn copy_reals(&self, from: &Vec<f64>, to: &mut Vec<f64>, first: usize) -> Result<()> {
         check::range("copy_reals", first, from.len(), to.len())?;
         to[first..first + from.len()].copy_from_slice(from);
