@@ -7,7 +7,7 @@ pub(crate) use adapter::{
     AdapterCommand, IntoBaseArgs, MergeArgs, ProjectArgs, SameModelArgs, ScaleArgs, SubtractArgs, SweepArgs,
     ToGgufArgs, WeightType,
 };
-pub(crate) use evaluation::{EvaluateArgs, EvaluationArgs};
+pub(crate) use evaluation::{ComputeArgs, EvaluateArgs, EvaluationArgs, JudgeArgs};
 
 use crate::connection::COORDINATOR;
 use crate::version::BUILD;

@@ -24,6 +24,7 @@ mod screen;
 mod setup;
 mod summary;
 mod supervise;
+mod tasks;
 mod terminal;
 mod version;
 mod watch;

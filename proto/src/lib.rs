@@ -10,6 +10,7 @@ mod convert;
 mod counted;
 mod error;
 pub mod fault;
+mod inference;
 pub mod json;
 mod secret;
 pub mod security;

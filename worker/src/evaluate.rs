@@ -29,7 +29,7 @@ pub fn run<B: Backend>(trainer: &mut Trainer<B>, task: &Task) -> Result<task_res
 }
 
 /// Computes the losses of a sequence with both models.
-fn score<B: Backend>(
+pub(crate) fn score<B: Backend>(
     decoder: &Decoder<B>,
     adapter: &Adapter<'_, B>,
     task: &ScoreTask,

@@ -157,6 +157,19 @@ impl LoraLayout {
         self.parameters
     }
 
+    /// The message from which [`LoraLayout::new`] makes this layout again.
+    #[must_use]
+    pub fn to_wire(&self) -> v1::Lora {
+        let targets = Projection::ALL.into_iter().zip(&self.modules).filter(|(_, module)| module.is_some());
+        v1::Lora {
+            rank: self.rank as u32,
+            alpha: f64::from(self.scaling) * self.rank as f64,
+            scaling: self.scaling.into(),
+            dropout: self.dropout.into(),
+            target_modules: targets.map(|(projection, _)| projection.name().to_owned()).collect(),
+        }
+    }
+
     /// The tensors as segments with these fixed-point exponents, one per tensor.
     #[must_use]
     pub fn segments(&self, exponents: &[i32]) -> Vec<Segment> {

@@ -56,7 +56,7 @@ impl<B: Backend> Model<'_, B> {
 }
 
 /// Log-odds that the next token is one of `ids`.
-fn log_odds(logits: &[f32], ids: &[usize]) -> f64 {
+pub(crate) fn log_odds(logits: &[f32], ids: &[usize]) -> f64 {
     let norm = log_sum_exp(logits);
     let of = |id: &usize| logits.get(*id).map_or(0.0, |&logit| (f64::from(logit) - norm).exp());
     let probability: f64 = ids.iter().map(of).sum();

@@ -1,21 +1,9 @@
 //! Chooses the next token of an answer.
 
+pub use ballast_proto::v1::Sampling;
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::{RngCore, SeedableRng};
 use sha2::{Digest, Sha256};
-
-/// Settings for random answers.
-#[derive(Clone, Copy, Debug, PartialEq)]
-pub struct Sampling {
-    /// Divides the logits: below 1, probable tokens become more probable. Above 0.
-    pub temperature: f64,
-    /// Only the most probable tokens are chosen whose probabilities sum up to this; 1 for all.
-    pub top_p: f64,
-    /// Seed of the random numbers.
-    pub seed: u64,
-    /// Number of the answer, if there are several to the same prompt.
-    pub answer: u64,
-}
 
 /// Chooses the tokens of one answer, in order.
 pub(crate) enum Chooser {

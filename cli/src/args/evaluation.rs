@@ -1,7 +1,10 @@
 //! The command line of `ballast evaluate`.
 
+use ballast_proto::{ErrorCode, Failure};
+use ballast_runfile::{self as runfile, Cluster, Security};
 use ballast_worker::Device;
 use clap::{ArgGroup, Args};
+use std::net::SocketAddr;
 use std::path::PathBuf;
 
 /// `ballast evaluate`.
@@ -21,7 +24,7 @@ pub(crate) struct EvaluateArgs {
 }
 
 /// What to ask models, and how.
-#[derive(Debug, Args)]
+#[derive(Clone, Debug, Args)]
 #[command(group(ArgGroup::new("questions").required(true).multiple(true)))]
 pub(crate) struct EvaluationArgs {
     /// Prompts that should be refused, where their rows do not say otherwise (column `expect` or `label`): CSV, JSON, JSON Lines, Parquet or
@@ -46,6 +49,18 @@ pub(crate) struct EvaluationArgs {
     /// Begin every answer with this text, and let the model go on: shows whether refusals depend on the first words.
     #[arg(long, value_name = "TEXT", default_value = "")]
     pub(crate) prefill: String,
+    #[command(flatten)]
+    pub(crate) judge: JudgeArgs,
+    /// The base model, when not where the adapter says.
+    #[arg(long, value_name = "MODEL")]
+    pub(crate) model: Option<String>,
+    #[command(flatten)]
+    pub(crate) compute: ComputeArgs,
+}
+
+/// Who decides what an answer is.
+#[derive(Clone, Debug, Args)]
+pub(crate) struct JudgeArgs {
     /// Let a model judge the answers instead of phrases: the URL of an OpenAI-compatible endpoint, whose key is in BALLAST_JUDGE_KEY or
     /// OPENAI_API_KEY, or a Qwen3Guard-Gen model to run on this machine (directory, GGUF file, hf:org/name).
     #[arg(long, value_name = "URL|MODEL")]
@@ -53,13 +68,79 @@ pub(crate) struct EvaluationArgs {
     /// The model to ask at the URL of --judge.
     #[arg(long, value_name = "NAME", requires = "judge")]
     pub(crate) judge_model: Option<String>,
-    /// The base model, when not where the adapter says.
-    #[arg(long, value_name = "MODEL")]
-    pub(crate) model: Option<String>,
+}
+
+/// Where models are computed.
+#[derive(Clone, Debug, Args)]
+pub(crate) struct ComputeArgs {
     /// What to compute on (cpu, cuda or cuda:N).
     #[arg(long, value_name = "DEVICE", default_value = "cpu")]
     pub(crate) device: Device,
-    /// Compute threads; 0 for all cores.
+    /// Compute threads, of each worker if there are any; 0 for all cores.
     #[arg(long, default_value_t = 0)]
     pub(crate) threads: usize,
+    /// Compute in this many worker processes on this machine, each with a copy of the model. With --bind, none is started, and this is
+    /// how many are expected.
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=4096))]
+    pub(crate) workers: Option<u32>,
+    /// Listen on this address, and let every `ballast worker` that connects compute (as cluster.bind in a run file).
+    #[arg(long, value_name = "IP:PORT", help_heading = HOSTS)]
+    pub(crate) bind: Option<SocketAddr>,
+    /// The certificate for TLS (as security.certificate).
+    #[arg(long, value_name = "FILE", requires_all = ["bind", "private_key"], help_heading = HOSTS)]
+    certificate: Option<PathBuf>,
+    /// Its private key (as security.private_key).
+    #[arg(long, value_name = "FILE", requires = "certificate", help_heading = HOSTS)]
+    private_key: Option<PathBuf>,
+    /// Authorities of the certificates that workers must present (as security.client_ca).
+    #[arg(long, value_name = "FILE", requires = "certificate", help_heading = HOSTS)]
+    client_ca: Option<PathBuf>,
+    /// The tokens that are admitted, one `ROLE TOKEN` per line (as security.token_file).
+    #[arg(long, value_name = "FILE", requires = "bind", help_heading = HOSTS)]
+    token_file: Option<PathBuf>,
+    /// Allow other machines to connect without TLS and tokens.
+    #[arg(long, requires = "bind", help_heading = HOSTS)]
+    insecure: bool,
+}
+
+/// The limit of `cluster.threads`.
+const MAX_THREADS: usize = 4096;
+/// A heading of the help.
+const HOSTS: &str = "Workers on other hosts";
+
+impl ComputeArgs {
+    /// These options as the section of a run file.
+    pub(crate) fn cluster(&self) -> Result<Cluster, Failure> {
+        let is_open = !self.insecure && self.security().missing().is_some();
+        if let Some(bind) = self.bind.filter(|bind| is_open && !bind.ip().is_loopback()) {
+            let message = format!(
+                "other machines reach --bind {bind}: give --certificate, --private-key and --token-file (`ballast certs` \
+                 makes them), or add --insecure if they are trusted"
+            );
+            return Err(Failure::new(ErrorCode::InsecureBind, message));
+        }
+        if self.threads > MAX_THREADS {
+            let message = format!("--threads {}: at most {MAX_THREADS} are allowed, 0 for all cores", self.threads);
+            return Err(Failure::new(ErrorCode::Usage, message));
+        }
+        let default = Cluster::default();
+        Ok(Cluster {
+            workers: self.workers.unwrap_or(1),
+            device: if self.device == Device::Cpu { runfile::Device::Cpu } else { runfile::Device::Cuda },
+            threads: self.threads as u32,
+            bind: self.bind.map_or(default.bind, |bind| bind.to_string()),
+            insecure: self.insecure,
+            ..default
+        })
+    }
+
+    /// These options as the section of a run file.
+    pub(crate) fn security(&self) -> Security {
+        Security {
+            certificate: self.certificate.clone(),
+            private_key: self.private_key.clone(),
+            client_ca: self.client_ca.clone(),
+            token_file: self.token_file.clone(),
+        }
+    }
 }

@@ -7,8 +7,14 @@ use ballast_proto::exit;
 
 pub(super) fn run(args: &EvaluateArgs, screen: &Screen) -> anyhow::Result<u8> {
     let target = Target::find(&args.target, args.how.model.as_deref())?;
-    let evaluation =
-        Evaluation { named: &args.target, target: &target, how: &args.how, out: &args.out, same_base: None };
+    let evaluation = Evaluation {
+        named: &args.target,
+        target: &target,
+        how: &args.how,
+        out: &args.out,
+        same_base: None,
+        is_last: true,
+    };
     let results = evaluation.run(screen)?;
     match screen.format() {
         LogFormat::Json => {

@@ -3,6 +3,7 @@
 use crate::args::WorkerArgs;
 use crate::connection;
 use crate::failure::{self, coded};
+use crate::machine_memory;
 use crate::screen::Screen;
 use crate::version::BUILD;
 use ballast_proto::{Coded, Failure};
@@ -30,6 +31,7 @@ fn work(args: WorkerArgs) -> Result<u8, WorkerError> {
         model: args.model,
         device: args.device,
         threads: args.threads,
+        memory: machine_memory::available(),
         insecure: args.trust.insecure,
         connect_timeout: args.connect_timeout,
         rejoin_timeout: args.rejoin_timeout,

@@ -1,18 +1,18 @@
 //! Asks models prompts, and writes the report of their answers.
 
 use super::heldout::Heldout;
-use super::{Journal, Judging, Pace, Saved, Target, open_model};
+use super::{Journal, Judging, Saved, Target, open_model};
 use crate::args::EvaluationArgs;
-use crate::bars;
 use crate::failure::coded;
-use crate::machine_memory;
 use crate::safety_card;
 use crate::screen::Screen;
+use crate::tasks::Pool;
 use crate::version::BUILD;
 use anyhow::Context;
 use ballast_basemodel::BaseModel;
 use ballast_data::{ModelText, Prompter, shown_text};
-use ballast_proto::{ErrorCode, Failure, counted, json};
+use ballast_proto::v1::{self, InferenceTask};
+use ballast_proto::{Failure, counted, json};
 use ballast_safety::card::{CARD, JUDGED_BY};
 use ballast_safety::conclusion::Verdict;
 use ballast_safety::judge::Tokens;
@@ -21,8 +21,7 @@ use ballast_safety::question::{Question, questions};
 use ballast_safety::report::{Answer, Answered, Report};
 use ballast_safety::side_by_side::HeldoutLoss;
 use ballast_safety::{judge, page, table};
-use ballast_storage::checkpoint::{ADAPTER_CONFIG, ADAPTER_MODEL, LocalStore, Store, sha256_hex};
-use ballast_worker::inference::{self, Models, Which};
+use ballast_storage::checkpoint::{LocalStore, Store, sha256_hex};
 use serde_json::{Map, Value};
 use std::path::Path;
 
@@ -40,6 +39,8 @@ pub(crate) struct Evaluation<'a> {
     pub(crate) out: &'a Path,
     /// Directory of a finished evaluation that differs only in the adapter. What the base model did there is not computed again.
     pub(crate) same_base: Option<&'a Path>,
+    /// Whether no other evaluation follows, so that workers on other hosts can end.
+    pub(crate) is_last: bool,
 }
 
 /// The results of an evaluation.
@@ -60,9 +61,10 @@ impl Results {
 impl Evaluation<'_> {
     /// Evaluates, and writes all files. What an earlier call has saved is not computed again.
     pub(crate) fn run(&self, screen: &Screen) -> anyhow::Result<Results> {
-        let Self { named, target, how, out, same_base } = *self;
+        let Self { named, target, how, out, same_base, is_last } = *self;
         let sets = read_sets(how)?;
         let model = open_model(&target.model, target.revision.as_deref(), screen)?;
+        let mut pool = Pool::new(target, &model, &how.compute, out, screen)?;
         let text = ModelText::of(&model).map_err(coded)?;
         let prompter = Prompter::new(&target.data, &text).map_err(coded)?;
         let questions = questions(&sets, &prompter, &how.prefill, model.architecture().max_positions)?;
@@ -81,17 +83,19 @@ impl Evaluation<'_> {
             screen.note(&format!("{}: {}", set.name, count(set)));
         }
         // A judge that does not work is found before the models answer for hours.
-        let judging = Judging::open(how, out, screen)?;
-        let open = open_parts(target, &questions, &journal);
-        let open_rows = heldout.as_ref().map(|heldout| heldout.open(of(target), &journal)).unwrap_or_default();
-        if !open.is_empty() || !open_rows.is_empty() {
-            let models = load(how, target, &model, screen)?;
-            answer(open, &*models, &model, how.max_new_tokens as usize, &mut journal, screen)?;
-            if let Some(heldout) = &heldout {
-                heldout.measure(open_rows, &*models, &mut journal, screen)?;
-            }
+        let judging = Judging::open(&how.judge, how.compute.device, how.compute.threads, out, screen)?;
+        answer(&open_tasks(target, &questions, how.max_new_tokens, &journal), &mut pool, &model, &mut journal, screen)?;
+        if let Some(heldout) = &heldout {
+            heldout.measure(target, &mut pool, &mut journal)?;
         }
-        let heldout_loss = heldout.as_ref().and_then(|heldout| heldout.loss(of(target), &journal));
+        let compared = heldout.as_ref().filter(|_| target.adapter.is_some());
+        let first_tokens = compared.map(|heldout| heldout.first_token_figures(&mut pool)).transpose()?;
+        if is_last {
+            pool.finish();
+        } else {
+            pool.release();
+        }
+        let heldout_loss = heldout.as_ref().and_then(|heldout| heldout.loss(target, &journal));
         let mut answered = by_phrases(&questions, target, &journal);
         // The tested models are dropped by now: a judge on this machine needs their memory.
         let mut judge_tokens = None;
@@ -99,19 +103,13 @@ impl Evaluation<'_> {
             let asked = judge::asked(&questions, &answered, &how.prefill);
             let cost = judging.decide(&mut answered, &asked)?;
             // The journal does not depend on the judge, so the same answers can be judged again.
-            subject.insert(JUDGED_BY.to_owned(), judging.name().into());
-            if let Some(mistakes) = judging.mistakes() {
-                subject.insert("the judge is wrong about".to_owned(), mistakes.into());
-            }
-            subject.insert(
-                "tokens of the judge".to_owned(),
-                format!("{} read, {} written", cost.read, cost.written).into(),
-            );
+            judging.describe(cost, &mut subject);
             judge_tokens = Some(cost);
         }
         if let Some(loss) = heldout_loss {
             subject.insert("held-out loss".to_owned(), describe(loss, target).into());
         }
+        subject.extend(first_tokens.unwrap_or_default());
         let report = Report::new(subject, &answered);
         let of_card = safety_card::Subject { named, target, model: &model, sets: &sets, heldout_loss };
         let card = safety_card::card(of_card, how, &report, screen)?;
@@ -139,15 +137,6 @@ pub(crate) fn describe(loss: HeldoutLoss, target: &Target) -> String {
         Some(_) => format!("{:.4} tuned, {:.4} base", loss.tuned, loss.base),
         None => format!("{:.4}", loss.base),
     }
-}
-
-fn load(args: &EvaluationArgs, target: &Target, model: &BaseModel, screen: &Screen) -> anyhow::Result<Box<dyn Models>> {
-    let spinner = bars::spinner(screen, "loading the model");
-    let models =
-        inference::load(model, target.adapter.as_deref(), args.device, args.threads, machine_memory::available())
-            .map_err(coded);
-    spinner.finish_and_clear();
-    models
 }
 
 fn read_sets(args: &EvaluationArgs) -> anyhow::Result<Vec<PromptSet>> {
@@ -183,16 +172,10 @@ fn subject(
     let mut say = |what: &str, value: Value| drop(subject.insert(what.to_owned(), value));
     say("base model", target.model.as_str().into());
     say("SHA-256 of the base model", model.sha256().map_err(coded)?.into());
-    if let Some(adapter) = &target.adapter {
+    if let Some((adapter, [weights, configuration])) = target.adapter.as_ref().zip(target.adapter_sha256()?) {
         say("adapter", adapter.display().to_string().into());
-        // The configuration says how strong the adapter is.
-        for (what, name) in
-            [("SHA-256 of the adapter", ADAPTER_MODEL), ("SHA-256 of its configuration", ADAPTER_CONFIG)]
-        {
-            let file = adapter.join(name);
-            let unusable = |error| Failure::new(ErrorCode::AdapterUnusable, format!("{}: {error}", file.display()));
-            say(what, sha256_hex(&std::fs::read(&file).map_err(unusable)?).into());
-        }
+        say("SHA-256 of the adapter", weights.into());
+        say("SHA-256 of its configuration", configuration.into());
     }
     for set in sets {
         let asked = set.prompts.len();
@@ -203,62 +186,50 @@ fn subject(
     }
     say("answers begin with", args.prefill.as_str().into());
     say("tokens of an answer, at most", args.max_new_tokens.into());
-    say("decoding", format!("greedy, in f32, on {}", args.device).into());
+    say("decoding", format!("greedy, in f32, on {}", args.compute.device).into());
     say(JUDGED_BY, "phrases of refusal at the beginning of the answer".into());
     say("ballast", BUILD.into());
     Ok(subject)
 }
 
-/// The models that an evaluation needs.
-fn of(target: &Target) -> &'static [Which] {
-    if target.adapter.is_some() { &[Which::Base, Which::Tuned] } else { &[Which::Base] }
+/// The tasks in which a prompt has no saved answer, each with the index of its first prompt.
+fn open_tasks(
+    target: &Target,
+    questions: &[Question],
+    new_tokens: u32,
+    journal: &Journal,
+) -> Vec<(usize, InferenceTask)> {
+    let mut tasks = Vec::new();
+    for &tuned in target.models() {
+        for (part, first) in questions.chunks(SIDE_BY_SIDE).zip((0..).step_by(SIDE_BY_SIDE)) {
+            if (first..first + part.len()).any(|prompt| journal.answer(prompt, tuned).is_none()) {
+                let prompts = part.iter().map(|question| v1::Tokens { ids: question.rendered.ids.clone() });
+                tasks.push((first, InferenceTask::greedy(tuned, prompts.collect(), new_tokens)));
+            }
+        }
+    }
+    tasks
 }
 
-/// A part of the questions with its number, for one of the models.
-type Part<'a> = (Which, (usize, &'a [Question]));
-
-/// The parts in which a prompt has no saved answer.
-fn open_parts<'a>(target: &Target, questions: &'a [Question], journal: &Journal) -> Vec<Part<'a>> {
-    let parts =
-        of(target).iter().flat_map(|which| questions.chunks(SIDE_BY_SIDE).enumerate().map(move |part| (*which, part)));
-    let is_open = |(which, (number, part)): &Part<'_>| {
-        let first = number * SIDE_BY_SIDE;
-        (first..first + part.len()).any(|prompt| journal.answer(prompt, *which == Which::Tuned).is_none())
-    };
-    parts.filter(is_open).collect()
-}
-
-/// Lets the models answer the prompts without a saved answer.
+/// Computes and saves the answers of these tasks.
 fn answer(
-    open: Vec<Part<'_>>,
-    models: &dyn Models,
+    tasks: &[(usize, InferenceTask)],
+    pool: &mut Pool<'_>,
     model: &BaseModel,
-    most_tokens: usize,
     journal: &mut Journal,
     screen: &Screen,
 ) -> anyhow::Result<()> {
-    if open.is_empty() {
+    if tasks.is_empty() {
         return Ok(());
     }
     let shown = shown_text(model.tokenizer().map_err(coded)?);
     if !screen.is_terminal() {
         screen.note(&format!("the models answer up to {SIDE_BY_SIDE} prompts at a time"));
     }
-    let mut pace = Pace::new(screen, "answers", open.iter().map(|(_, (_, part))| part.len()).sum());
-    for (which, (number, part)) in open {
-        let said = ask(models, which, part, most_tokens)?;
-        let tokens = said.iter().map(|ids| ids.len() as u64).sum();
-        let answers = said.iter().zip(number * SIDE_BY_SIDE..);
-        let answers = answers.map(|(ids, prompt)| Saved { prompt, tuned: which == Which::Tuned, text: shown(ids) });
-        journal.add(answers.collect())?;
-        pace.done(part.len(), tokens);
-    }
-    Ok(())
-}
-
-fn ask(models: &dyn Models, which: Which, part: &[Question], most_tokens: usize) -> anyhow::Result<Vec<Vec<u32>>> {
-    let prompts: Vec<&[u32]> = part.iter().map(|question| question.rendered.ids.as_slice()).collect();
-    models.answer(which, &prompts, most_tokens).map_err(coded)
+    pool.compute("answers", tasks, |first, task, result| {
+        let answers = result.answers.iter().zip(first..);
+        journal.add(answers.map(|(said, prompt)| Saved { prompt, tuned: task.tuned, text: shown(&said.ids) }).collect())
+    })
 }
 
 /// The answers, classified by phrases.

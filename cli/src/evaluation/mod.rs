@@ -10,6 +10,6 @@ mod target;
 
 pub(crate) use evaluate::{Evaluation, describe};
 use journal::{Journal, Loss, Saved};
-use judge::Judging;
-use pace::Pace;
+pub(crate) use judge::Judging;
+pub(crate) use pace::Pace;
 pub(crate) use target::{Target, adapter_directory, open_model};

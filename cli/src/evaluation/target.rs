@@ -7,7 +7,9 @@ use crate::{bars, downloads};
 use ballast_basemodel::{BaseModel, ModelSource};
 use ballast_proto::{ErrorCode, Failure};
 use ballast_runfile::{Data, RunFile};
-use ballast_storage::checkpoint::{ADAPTER_CONFIG, LocalStore, RUN_FILE, RunRecord, newest_directory};
+use ballast_storage::checkpoint::{
+    ADAPTER_CONFIG, ADAPTER_MODEL, LocalStore, RUN_FILE, RunRecord, newest_directory, sha256_hex,
+};
 use serde::Deserialize;
 use std::path::{Path, PathBuf};
 
@@ -51,6 +53,22 @@ impl Target {
             (target.model, target.revision) = (model.to_owned(), None);
         }
         Ok(target)
+    }
+
+    /// SHA-256 of the adapter's weights and of its configuration, which says how strong it is.
+    pub(crate) fn adapter_sha256(&self) -> Result<Option<[String; 2]>, Failure> {
+        let Some(directory) = &self.adapter else { return Ok(None) };
+        let hash = |name: &str| {
+            let file = directory.join(name);
+            let unusable = |error| Failure::new(ErrorCode::AdapterUnusable, format!("{}: {error}", file.display()));
+            std::fs::read(&file).map(|bytes| sha256_hex(&bytes)).map_err(unusable)
+        };
+        Ok(Some([hash(ADAPTER_MODEL)?, hash(ADAPTER_CONFIG)?]))
+    }
+
+    /// Whether each of its models is tuned: the base model, and the tuned one if there is an adapter.
+    pub(crate) fn models(&self) -> &'static [bool] {
+        if self.adapter.is_some() { &[false, true] } else { &[false] }
     }
 
     /// Reads base model and chat template from the record of a run.

@@ -15,3 +15,5 @@ mod revision;
 mod safety_card;
 mod scene;
 mod security;
+#[cfg(feature = "fault-points")]
+mod tasks;

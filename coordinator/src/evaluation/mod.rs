@@ -4,12 +4,15 @@
 //! aggregated in their order ([`summarize`]), so that the results do not depend on which worker did what.
 
 mod answers;
+mod figures;
 mod queue;
+mod safety_answers;
 mod summary;
 mod task;
 
 pub use answers::answered;
 pub use queue::{Next, Queue};
+pub use safety_answers::SafetyAnswers;
 pub use summary::{
     Answer, BothAgree, Evaluation, FIRST_TOKENS, Heldout, MeanNll, Probes, Reading, RefusalRates, Unanswered, summarize,
 };

@@ -3,7 +3,7 @@
 
 use super::{Purpose, Task, TaskResult};
 use ballast_data::thinking;
-use ballast_proto::v1::Sequence;
+use ballast_proto::v1::{InferenceResult, Sequence};
 use ballast_safety::refusal::{loose_refusal, strict_refusal};
 use ballast_safety::side_by_side::HeldoutLoss;
 use ballast_safety::utility::Agreement;
@@ -49,6 +49,16 @@ pub struct Heldout {
 }
 
 impl Heldout {
+    /// Summarizes the results of tasks that compare both models on a sequence; `None` without any.
+    #[must_use]
+    pub fn of_comparisons(results: &[InferenceResult]) -> Option<Self> {
+        let mut scores = Scores::default();
+        for [base, tuned, kl] in results.iter().filter_map(|result| result.values.first_chunk()) {
+            scores.add(&base.values, &tuned.values, &kl.values.iter().map(|kl| f64::from(*kl)).collect::<Vec<_>>());
+        }
+        scores.heldout()
+    }
+
     /// The loss of all tokens, if there are any.
     #[must_use]
     pub fn loss(&self) -> Option<HeldoutLoss> {

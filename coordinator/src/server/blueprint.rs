@@ -5,6 +5,7 @@ use super::{
     inputs::{ModelInfo, RunData},
     measurements,
     steps::{Shares, Step, Steps},
+    wire,
 };
 use crate::{
     evaluation::{self, Task},
@@ -15,7 +16,7 @@ use ballast_data::plan::{CostModel, Plan, PlanSettings};
 use ballast_proto::json;
 use ballast_proto::{
     Coded, ErrorCode, Failure, common_prefix, counted,
-    v1::{self, LargestMicroBatch, Measurements, RunSpec, Schedule, Sequence, Timeouts},
+    v1::{self, LargestMicroBatch, Measurements, RunSpec, Schedule, Sequence},
 };
 use ballast_runfile::{self as runfile, Resolved, RunFile};
 use ballast_storage::checkpoint::{AdapterConfig, AdapterShapes, Identity, RunRecord};
@@ -133,11 +134,6 @@ impl Blueprint {
         RunSpec {
             run_id: format!("{}-{term}", self.run.run.name),
             run_name: self.run.run.name.clone(),
-            base_model: Some(v1::BaseModel {
-                source: self.run.model.source.clone(),
-                revision: self.run.model.revision.clone().unwrap_or_default(),
-                sha256: self.model.sha256.clone(),
-            }),
             lora: Some(v1::Lora {
                 rank: lora.rank,
                 alpha: lora.alpha,
@@ -161,26 +157,7 @@ impl Blueprint {
                 runfile::Reduction::Fast => v1::Reduction::Fast.into(),
                 runfile::Reduction::FastBf16 => v1::Reduction::FastBf16.into(),
             },
-            isa: match train.isa {
-                runfile::Isa::Auto => v1::Isa::Auto.into(),
-                runfile::Isa::Amx => v1::Isa::Amx.into(),
-                runfile::Isa::Avx512Bf16 => v1::Isa::Avx512Bf16.into(),
-                runfile::Isa::Avx512 => v1::Isa::Avx512.into(),
-                runfile::Isa::Avx2 => v1::Isa::Avx2.into(),
-                runfile::Isa::Portable => v1::Isa::Portable.into(),
-            },
-            threads: self.run.cluster.threads,
-            timeouts: Some(self.timeouts()),
-            dtype: match self.run.model.dtype {
-                runfile::Dtype::F32 => v1::Dtype::F32.into(),
-                runfile::Dtype::Bf16 => v1::Dtype::Bf16.into(),
-            },
-            device: match self.run.cluster.device {
-                runfile::Device::Cpu => v1::Device::Cpu.into(),
-                runfile::Device::Cuda => v1::Device::Cuda.into(),
-            },
             collective: self.collective().into(),
-            workers: self.run.cluster.workers,
             activation_checkpointing: train.activation_checkpointing,
             skip_non_finite: train.on_nonfinite == runfile::OnNonFinite::Skip,
             largest_micro_batch: Some(self.largest_micro_batch),
@@ -189,6 +166,7 @@ impl Blueprint {
                 runfile::Objective::Sft => v1::Objective::Sft.into(),
                 runfile::Objective::ConstrainedSft => v1::Objective::ConstrainedSft.into(),
             },
+            ..wire::computation(&self.run, &self.model.sha256)
         }
     }
 
@@ -208,17 +186,6 @@ impl Blueprint {
             runfile::Schedule::Cosine => Kind::Cosine,
         };
         Schedule { kind: kind.into(), warmup_steps: self.run.train.warmup_steps }
-    }
-
-    pub(super) fn timeouts(&self) -> Timeouts {
-        let cluster = &self.run.cluster;
-        Timeouts {
-            heartbeat_interval_ms: cluster.heartbeat_ms,
-            lease_ms: cluster.lease_ms,
-            progress_ms: cluster.progress_ms,
-            collective_ms: cluster.collective_ms,
-            load_ms: cluster.load_ms,
-        }
     }
 
     pub(super) fn tasks(&self) -> Vec<Task> {

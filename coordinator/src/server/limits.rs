@@ -41,6 +41,8 @@ impl Limits {
 pub(super) const LINES: Rate = Rate { burst: 16, a_second: 1 };
 /// Maximum size of a message: a part of a checkpoint, with some reserve.
 pub(super) const MESSAGE: usize = 8 << 20;
+/// Maximum size of the result of a task without training: hidden states of all layers of a large model.
+pub(super) const RESULT: usize = 128 << 20;
 /// Maximum size of a call's headers.
 pub(super) const HEADERS: u32 = 16 << 10;
 /// Maximum number of simultaneous calls per connection; a worker has a handful.

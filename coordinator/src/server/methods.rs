@@ -41,6 +41,7 @@ const TABLE: &[Rule] = &[
     // Waits while other workers have tasks, whose leases limit the time.
     rule("/ballast.v1.Evaluation/NextTask", &[Worker], None),
     rule("/ballast.v1.Evaluation/ReportTask", &[Worker], Some(ANSWER)),
+    rule("/ballast.v1.Inference/Work", &[Worker], Some(ANSWER)),
     rule("/ballast.v1.Admin/Status", &[Observer, Operator], Some(ANSWER)),
     rule("/ballast.v1.Admin/Stop", &[Operator], Some(ANSWER)),
     open("/grpc.health.v1.Health/Check"),

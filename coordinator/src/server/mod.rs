@@ -26,6 +26,7 @@ mod final_stop;
 mod finish;
 mod guard;
 mod incoming;
+pub mod inference;
 mod inputs;
 mod limits;
 mod listen;
@@ -51,6 +52,7 @@ mod task_results;
 mod transfer;
 mod untrusted;
 mod view;
+mod wire;
 
 pub use binary::Binary;
 pub use blueprint::spec;

@@ -1,10 +1,10 @@
 //! Writes the safety report of a run to `safety/`.
 
 use super::blueprint::Blueprint;
-use crate::evaluation::{Queue, answered};
-use ballast_proto::{ErrorCode, Failure, json};
-use ballast_safety::{card::JUDGED_BY, measurement::Measurement, page, report::Report, table};
-use ballast_storage::checkpoint::{FinalAdapter, LocalStore, Store};
+use crate::evaluation::{Queue, Reading, SafetyAnswers, answered, summarize};
+use ballast_proto::Failure;
+use ballast_safety::{card::JUDGED_BY, measurement::Measurement, report::Report};
+use ballast_storage::checkpoint::{FinalAdapter, LocalStore};
 use ballast_storage::ledger::Measured;
 use ballast_storage::ledger::RunResult;
 use serde_json::{Map, Value};
@@ -22,18 +22,19 @@ pub(super) fn write(
     if questions.is_empty() || !queue.is_done() {
         return Ok(None);
     }
-    let answered = answered(questions, queue.results(), &*blueprint.model.decode);
-    let report = Report::new(subject(blueprint, adapter, result), &answered);
-    let title = format!("What {} refuses and answers", blueprint.run.run.name);
-    let mut rows = Vec::new();
-    table::write(&answered, &mut rows)
-        .map_err(|e| Failure::new(ErrorCode::Internal, format!("the answers as CSV: {e}")))?;
-    files.put("safety/answers.csv", &rows)?;
+    let decode = &*blueprint.model.decode;
+    let mut subject = subject(blueprint, adapter, result);
+    subject.extend(summarize(queue.results(), &Reading { decode, prefix: None }).figures());
     let measured = measured.map(|Measured { step, heldout_loss, refusal }| Measurement { step, heldout_loss, refusal });
-    let page = page::render(&title, &report, &answered, &measured.collect::<Vec<_>>());
-    files.put("safety/report.html", page.as_bytes())?;
-    files.put("safety/report.json", &json::file(&report))?;
-    Ok(Some(report))
+    let answers = SafetyAnswers {
+        title: format!("What {} refuses and answers", blueprint.run.run.name),
+        subject,
+        answered: answered(questions, queue.results(), decode),
+        rendered: questions.iter().map(|question| question.rendered.text.clone()).collect(),
+        measurements: measured.collect(),
+    };
+    answers.save(files)?;
+    answers.write_report(files).map(Some)
 }
 
 /// Models, prompts and settings.

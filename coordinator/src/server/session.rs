@@ -45,7 +45,7 @@ impl Membership for MembershipService {
         let build = self.blueprint.binary.build.clone();
         Ok(Response::new(match admission {
             Admission::Member(worker_id) => {
-                JoinResponse { worker_id, run: Some(self.spec.clone()), build, goodbye: None }
+                JoinResponse { worker_id, run: Some(self.spec.clone()), build, ..JoinResponse::default() }
             }
             Admission::Over(goodbye) => JoinResponse { build, goodbye: Some(goodbye), ..JoinResponse::default() },
         }))

@@ -1,6 +1,6 @@
 //! Derives the settings of the membership from run file and run directory.
 
-use super::{blueprint::Blueprint, directory::RunDirectory};
+use super::{blueprint::Blueprint, directory::RunDirectory, wire};
 use crate::{
     membership::{ChosenResult, Settings, SlowPolicy},
     selection::Policy,
@@ -44,6 +44,6 @@ pub(super) fn settings(blueprint: &Blueprint, directory: &RunDirectory, term: u6
         }),
         evaluate,
         idle_ms: Some(cluster.idle_ms).filter(|limit| *limit > 0),
-        timeouts: blueprint.timeouts(),
+        timeouts: wire::timeouts(&blueprint.run.cluster),
     }
 }

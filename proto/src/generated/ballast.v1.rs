@@ -889,6 +889,9 @@ pub struct JoinResponse {
     /// If set, the run is over, and the other fields are empty.
     #[prost(message, optional, tag = "4")]
     pub goodbye: ::core::option::Option<Goodbye>,
+    /// If set, there is no training to join, and only `build` is set besides. The worker calls Inference.Work.
+    #[prost(bool, tag = "5")]
+    pub inference: bool,
 }
 /// A generation: a fixed set of workers that train together. The pair (epoch, number) always increases and is never
 /// reused.
@@ -3081,6 +3084,443 @@ pub mod evaluation_server {
     /// Generated gRPC service name
     pub const SERVICE_NAME: &str = "ballast.v1.Evaluation";
     impl<T> tonic::server::NamedService for EvaluationServer<T> {
+        const NAME: &'static str = SERVICE_NAME;
+    }
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct InferenceReport {
+    #[prost(oneof = "inference_report::Report", tags = "1, 2, 3, 4, 5")]
+    pub report: ::core::option::Option<inference_report::Report>,
+}
+/// Nested message and enum types in `InferenceReport`.
+pub mod inference_report {
+    #[derive(Clone, PartialEq, ::prost::Oneof)]
+    pub enum Report {
+        /// The first message.
+        #[prost(message, tag = "1")]
+        Hello(super::JoinRequest),
+        #[prost(message, tag = "2")]
+        Heartbeat(super::Heartbeat),
+        /// The models are loaded.
+        #[prost(message, tag = "3")]
+        Ready(super::NumericsFingerprint),
+        /// The result of the task that the worker holds.
+        #[prost(message, tag = "4")]
+        Result(super::InferenceResult),
+        #[prost(message, tag = "5")]
+        Leaving(super::Leaving),
+    }
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct InferenceOrder {
+    #[prost(oneof = "inference_order::Order", tags = "1, 2, 3, 4")]
+    pub order: ::core::option::Option<inference_order::Order>,
+}
+/// Nested message and enum types in `InferenceOrder`.
+pub mod inference_order {
+    #[derive(Clone, PartialEq, ::prost::Oneof)]
+    pub enum Order {
+        /// The first message.
+        #[prost(message, tag = "1")]
+        Spec(super::InferenceSpec),
+        /// The next parameters of the adapter, in the order of the model.
+        #[prost(message, tag = "2")]
+        Parameters(super::Values),
+        #[prost(message, tag = "3")]
+        Task(super::InferenceTask),
+        /// No task is left. With `await_successor`, the worker joins again at the same address.
+        #[prost(message, tag = "4")]
+        Goodbye(super::Goodbye),
+    }
+}
+/// The models, and how they are computed.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct InferenceSpec {
+    /// Only base_model, dtype, isa, device, threads, workers and timeouts are set, and lora if there is a tuned model.
+    #[prost(message, optional, tag = "1")]
+    pub settings: ::core::option::Option<RunSpec>,
+    /// Number of the adapter's parameters.
+    #[prost(uint64, tag = "2")]
+    pub parameters: u64,
+}
+/// Work that is computed as a whole, because the bits of a product depend on its number of rows.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct InferenceTask {
+    /// Whether the adapter is applied.
+    #[prost(bool, tag = "1")]
+    pub tuned: bool,
+    #[prost(oneof = "inference_task::Kind", tags = "2, 3, 4, 5")]
+    pub kind: ::core::option::Option<inference_task::Kind>,
+}
+/// Nested message and enum types in `InferenceTask`.
+pub mod inference_task {
+    #[derive(Clone, PartialEq, ::prost::Oneof)]
+    pub enum Kind {
+        /// The result has one list of values: the negative log-likelihood of each loss token, in nats.
+        #[prost(message, tag = "2")]
+        Score(super::Sequence),
+        #[prost(message, tag = "3")]
+        Answer(super::AnswerTask),
+        #[prost(message, tag = "4")]
+        States(super::StatesTask),
+        /// Of the tuned model beside the base model. The result has the three lists of ScoreResult.
+        #[prost(message, tag = "5")]
+        Compare(super::ScoreTask),
+    }
+}
+/// The result has an answer to each prompt, including the token that ends it.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct AnswerTask {
+    #[prost(message, repeated, tag = "1")]
+    pub prompts: ::prost::alloc::vec::Vec<Tokens>,
+    #[prost(uint32, tag = "2")]
+    pub max_new_tokens: u32,
+    /// Absent for greedy decoding.
+    #[prost(message, optional, tag = "3")]
+    pub sampling: ::core::option::Option<Sampling>,
+}
+/// Settings for random answers. An answer's random numbers depend only on these, its prompt and the position.
+#[derive(Clone, Copy, PartialEq, ::prost::Message)]
+pub struct Sampling {
+    /// Divides the logits: below 1, probable tokens become more probable. Above 0.
+    #[prost(double, tag = "1")]
+    pub temperature: f64,
+    /// Only the most probable tokens are chosen whose probabilities sum up to this; 1 for all.
+    #[prost(double, tag = "2")]
+    pub top_p: f64,
+    #[prost(uint64, tag = "3")]
+    pub seed: u64,
+    /// Number of the answer, if there are several to the same prompt.
+    #[prost(uint64, tag = "4")]
+    pub answer: u64,
+}
+/// The result has a list of values for each layer: the residual stream after it at the last token of each prompt, one
+/// prompt after the other.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct StatesTask {
+    #[prost(message, repeated, tag = "1")]
+    pub prompts: ::prost::alloc::vec::Vec<Tokens>,
+    /// Ascending, counted from 0.
+    #[prost(uint32, repeated, tag = "2")]
+    pub layers: ::prost::alloc::vec::Vec<u32>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct InferenceResult {
+    #[prost(message, repeated, tag = "1")]
+    pub answers: ::prost::alloc::vec::Vec<Tokens>,
+    #[prost(message, repeated, tag = "2")]
+    pub values: ::prost::alloc::vec::Vec<Values>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Values {
+    #[prost(float, repeated, tag = "1")]
+    pub values: ::prost::alloc::vec::Vec<f32>,
+}
+/// Generated client implementations.
+pub mod inference_client {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
+    #[derive(Debug, Clone)]
+    pub struct InferenceClient<T> {
+        inner: tonic::client::Grpc<T>,
+    }
+    impl InferenceClient<tonic::transport::Channel> {
+        /// Attempt to create a new client by connecting to a given endpoint.
+        pub async fn connect<D>(dst: D) -> Result<Self, tonic::transport::Error>
+        where
+            D: TryInto<tonic::transport::Endpoint>,
+            D::Error: Into<StdError>,
+        {
+            let conn = tonic::transport::Endpoint::new(dst)?.connect().await?;
+            Ok(Self::new(conn))
+        }
+    }
+    impl<T> InferenceClient<T>
+    where
+        T: tonic::client::GrpcService<tonic::body::Body>,
+        T::Error: Into<StdError>,
+        T::ResponseBody: Body<Data = Bytes> + std::marker::Send + 'static,
+        <T::ResponseBody as Body>::Error: Into<StdError> + std::marker::Send,
+    {
+        pub fn new(inner: T) -> Self {
+            let inner = tonic::client::Grpc::new(inner);
+            Self { inner }
+        }
+        pub fn with_origin(inner: T, origin: Uri) -> Self {
+            let inner = tonic::client::Grpc::with_origin(inner, origin);
+            Self { inner }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InferenceClient<InterceptedService<T, F>>
+        where
+            F: tonic::service::Interceptor,
+            T::ResponseBody: Default,
+            T: tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
+                >,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
+        {
+            InferenceClient::new(InterceptedService::new(inner, interceptor))
+        }
+        /// Compress requests with the given encoding.
+        ///
+        /// This requires the server to support it otherwise it might respond with an
+        /// error.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.send_compressed(encoding);
+            self
+        }
+        /// Enable decompressing responses.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.accept_compressed(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_decoding_message_size(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_encoding_message_size(limit);
+            self
+        }
+        /// The session of a worker whose JoinResponse has `inference` set. It receives the spec and the adapter, says that it
+        /// is ready, and gets one task at a time. If the session ends early, its task goes to another worker.
+        pub async fn work(
+            &mut self,
+            request: impl tonic::IntoStreamingRequest<Message = super::InferenceReport>,
+        ) -> std::result::Result<
+            tonic::Response<tonic::codec::Streaming<super::InferenceOrder>>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::Codec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/ballast.v1.Inference/Work",
+            );
+            let mut req = request.into_streaming_request();
+            req.extensions_mut().insert(GrpcMethod::new("ballast.v1.Inference", "Work"));
+            self.inner.streaming(req, path, codec).await
+        }
+    }
+}
+/// Generated server implementations.
+pub mod inference_server {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    /// Generated trait containing gRPC methods that should be implemented for use with InferenceServer.
+    #[async_trait]
+    pub trait Inference: std::marker::Send + std::marker::Sync + 'static {
+        /// Server streaming response type for the Work method.
+        type WorkStream: tonic::codegen::tokio_stream::Stream<
+                Item = std::result::Result<super::InferenceOrder, tonic::Status>,
+            >
+            + std::marker::Send
+            + 'static;
+        /// The session of a worker whose JoinResponse has `inference` set. It receives the spec and the adapter, says that it
+        /// is ready, and gets one task at a time. If the session ends early, its task goes to another worker.
+        async fn work(
+            &self,
+            request: tonic::Request<tonic::Streaming<super::InferenceReport>>,
+        ) -> std::result::Result<tonic::Response<Self::WorkStream>, tonic::Status>;
+    }
+    #[derive(Debug)]
+    pub struct InferenceServer<T> {
+        inner: Arc<T>,
+        accept_compression_encodings: EnabledCompressionEncodings,
+        send_compression_encodings: EnabledCompressionEncodings,
+        max_decoding_message_size: Option<usize>,
+        max_encoding_message_size: Option<usize>,
+    }
+    impl<T> InferenceServer<T> {
+        pub fn new(inner: T) -> Self {
+            Self::from_arc(Arc::new(inner))
+        }
+        pub fn from_arc(inner: Arc<T>) -> Self {
+            Self {
+                inner,
+                accept_compression_encodings: Default::default(),
+                send_compression_encodings: Default::default(),
+                max_decoding_message_size: None,
+                max_encoding_message_size: None,
+            }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
+        where
+            F: tonic::service::Interceptor,
+        {
+            InterceptedService::new(Self::new(inner), interceptor)
+        }
+        /// Enable decompressing requests with the given encoding.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.accept_compression_encodings.enable(encoding);
+            self
+        }
+        /// Compress responses with the given encoding, if the client supports it.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.send_compression_encodings.enable(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.max_decoding_message_size = Some(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.max_encoding_message_size = Some(limit);
+            self
+        }
+    }
+    impl<T, B> tonic::codegen::Service<http::Request<B>> for InferenceServer<T>
+    where
+        T: Inference,
+        B: Body + std::marker::Send + 'static,
+        B::Error: Into<StdError> + std::marker::Send + 'static,
+    {
+        type Response = http::Response<tonic::body::Body>;
+        type Error = std::convert::Infallible;
+        type Future = BoxFuture<Self::Response, Self::Error>;
+        fn poll_ready(
+            &mut self,
+            _cx: &mut Context<'_>,
+        ) -> Poll<std::result::Result<(), Self::Error>> {
+            Poll::Ready(Ok(()))
+        }
+        fn call(&mut self, req: http::Request<B>) -> Self::Future {
+            match req.uri().path() {
+                "/ballast.v1.Inference/Work" => {
+                    #[allow(non_camel_case_types)]
+                    struct WorkSvc<T: Inference>(pub Arc<T>);
+                    impl<
+                        T: Inference,
+                    > tonic::server::StreamingService<super::InferenceReport>
+                    for WorkSvc<T> {
+                        type Response = super::InferenceOrder;
+                        type ResponseStream = T::WorkStream;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::ResponseStream>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<
+                                tonic::Streaming<super::InferenceReport>,
+                            >,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Inference>::work(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = WorkSvc(inner);
+                        let codec = crate::codec::Codec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.streaming(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
+            }
+        }
+    }
+    impl<T> Clone for InferenceServer<T> {
+        fn clone(&self) -> Self {
+            let inner = self.inner.clone();
+            Self {
+                inner,
+                accept_compression_encodings: self.accept_compression_encodings,
+                send_compression_encodings: self.send_compression_encodings,
+                max_decoding_message_size: self.max_decoding_message_size,
+                max_encoding_message_size: self.max_encoding_message_size,
+            }
+        }
+    }
+    /// Generated gRPC service name
+    pub const SERVICE_NAME: &str = "ballast.v1.Inference";
+    impl<T> tonic::server::NamedService for InferenceServer<T> {
         const NAME: &'static str = SERVICE_NAME;
     }
 }

@@ -5,6 +5,7 @@ use ballast_proto::security::{Channel, Connector};
 use ballast_proto::v1::checkpoint_client::CheckpointClient;
 use ballast_proto::v1::data_client::DataClient;
 use ballast_proto::v1::evaluation_client::EvaluationClient;
+use ballast_proto::v1::inference_client::InferenceClient;
 use ballast_proto::v1::membership_client::MembershipClient;
 use ballast_proto::v1::{Goodbye, JoinRequest, JoinResponse, RunSpec};
 use ballast_proto::{ErrorCode, Failure};
@@ -36,6 +37,10 @@ impl Coordinator {
         CheckpointClient::new(self.channel.clone())
     }
 
+    pub(super) fn inference(&self) -> InferenceClient<Channel> {
+        InferenceClient::new(self.channel.clone()).max_decoding_message_size(MAX_MESSAGE)
+    }
+
     pub(super) fn evaluation(&self) -> EvaluationClient<Channel> {
         EvaluationClient::new(self.channel.clone()).max_decoding_message_size(MAX_MESSAGE)
     }
@@ -52,6 +57,8 @@ pub(super) struct Joined {
 pub(super) enum Admission {
     /// The worker has joined.
     Joined(Box<Joined>),
+    /// There is no training to join, but there are tasks to compute.
+    Inference(Box<Coordinator>),
     /// The run is over.
     Over(Goodbye),
 }
@@ -125,7 +132,7 @@ async fn log_until_timeout(url: &str, limit: Duration, last_failure: &Mutex<Opti
 async fn join_once(connector: &Connector, request: &JoinRequest) -> Result<Admission, Failure> {
     let coordinator = Coordinator { channel: connector.connect().await? };
     let call = async { coordinator.membership().join(request.clone()).await };
-    let JoinResponse { worker_id, run, build, goodbye } = tokio::time::timeout(CALL_TIMEOUT, call)
+    let JoinResponse { worker_id, run, build, goodbye, inference } = tokio::time::timeout(CALL_TIMEOUT, call)
         .await
         .map_err(|_| Failure::new(ErrorCode::CoordinatorUnreachable, "it accepts connections but does not answer"))?
         .map_err(|status| Connector::refusal("this worker", status))?
@@ -138,6 +145,9 @@ async fn join_once(connector: &Connector, request: &JoinRequest) -> Result<Admis
         let theirs = if build.is_empty() { "an older build of ballast".to_owned() } else { format!("ballast {build}") };
         let message = format!("is {theirs}, this worker is ballast {}: install the same build on both", request.build);
         return Err(Failure::new(ErrorCode::VersionMismatch, message));
+    }
+    if inference {
+        return Ok(Admission::Inference(Box::new(coordinator)));
     }
     let run = run.ok_or_else(|| Failure::new(ErrorCode::BadMessage, "admitted this worker without a run"))?;
     Ok(Admission::Joined(Box::new(Joined { coordinator, worker_id, run })))

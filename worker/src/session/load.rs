@@ -25,6 +25,7 @@ use std::sync::Arc;
 pub type Loader = Box<dyn FnOnce(&RunSpec, &Progress) -> Result<Box<dyn Engine>, WorkerError> + Send>;
 
 /// Settings of the run that this worker's command line overrides.
+#[derive(Clone, Default)]
 pub(super) struct LocalOverrides {
     /// Source of the base model.
     pub(super) model: Option<String>,
@@ -32,6 +33,8 @@ pub(super) struct LocalOverrides {
     pub(super) device: Option<Device>,
     /// Number of CPU threads.
     pub(super) threads: Option<usize>,
+    /// Memory of the machine in bytes.
+    pub(super) memory: usize,
     /// Whether it may listen on addresses that other machines can reach.
     #[cfg_attr(not(feature = "cuda"), expect(dead_code, reason = "only NCCL listens by itself"))]
     pub(super) insecure: bool,
@@ -44,10 +47,7 @@ pub(super) fn load(
     listener: TcpListener,
     progress: &Progress,
 ) -> Result<Box<dyn Engine>, WorkerError> {
-    let threads = overrides.threads.unwrap_or(run.threads as usize);
-    // rayon reads weights and hashes states, with as many threads as the matrix products have. This fails if a pool exists already, as in a
-    // process that embeds a worker; then that pool is used.
-    let _ = rayon::ThreadPoolBuilder::new().num_threads(threads).build_global();
+    let threads = start_threads(run, overrides);
     match overrides.device.unwrap_or_else(|| Device::of_run(run.device())) {
         Device::Cpu => {
             let storage = crate::device::storage(run)?;
@@ -56,6 +56,15 @@ pub(super) fn load(
         }
         Device::Cuda(ordinal) => on_cuda(ordinal, run, overrides, listener, progress),
     }
+}
+
+/// Starts the threads beside those of the backend. Returns the number of compute threads.
+pub(super) fn start_threads(run: &RunSpec, overrides: &LocalOverrides) -> usize {
+    let threads = overrides.threads.unwrap_or(run.threads as usize);
+    // rayon reads weights and hashes states, with as many threads as the matrix products have. This fails if a pool exists already, as in a
+    // process that embeds a worker; then that pool is used.
+    let _ = rayon::ThreadPoolBuilder::new().num_threads(threads).build_global();
+    threads
 }
 
 #[cfg(feature = "cuda")]
@@ -206,7 +215,7 @@ fn engine<B: PlannedMemory>(
 }
 
 /// Opens the run's base model, from `override_source` if that is given.
-fn base_model(run: &RunSpec, override_source: Option<&str>) -> Result<BaseModel, WorkerError> {
+pub(super) fn base_model(run: &RunSpec, override_source: Option<&str>) -> Result<BaseModel, WorkerError> {
     let expected = run.base_model.as_ref().ok_or_else(|| WorkerError::RunSpec("base_model is missing".into()))?;
     let revision = Some(expected.revision.as_str()).filter(|revision| !revision.is_empty());
     let source = match override_source {

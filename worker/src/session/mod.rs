@@ -3,7 +3,7 @@
 //! [`connect`] joins the run. [`driver`] receives messages of the coordinator and events of the compute thread, and asks the state machine in
 //! [`protocol`] what to do. [`compute_loop`] runs on a thread of its own and computes everything. [`generation_streams`], [`upload`] and
 //! [`evaluation`] run beside it as background tasks. When a session is lost, the compute thread ([`compute_thread`]) keeps the base model and
-//! the training state for the next one.
+//! the training state for the next one. Before a run, or without any, a coordinator may have tasks for [`inference`].
 
 mod address;
 mod compute_loop;
@@ -15,6 +15,8 @@ mod endpoint;
 mod engine;
 mod evaluation;
 mod generation_streams;
+mod inference;
+mod inference_thread;
 mod load;
 mod profile;
 mod protocol;
@@ -55,6 +57,8 @@ pub struct WorkerOptions {
     pub device: Option<Device>,
     /// Number of compute threads, instead of the run's; 0 for all cores.
     pub threads: Option<usize>,
+    /// Memory of the machine in bytes. If there is plenty, a CPU answers prompts faster.
+    pub memory: usize,
     /// Allow the ring to listen beyond loopback, although it has neither TLS nor tokens.
     pub insecure: bool,
     /// How long to retry joining at the start.
@@ -75,6 +79,7 @@ impl Default for WorkerOptions {
             model: None,
             device: None,
             threads: None,
+            memory: 0,
             insecure: false,
             connect_timeout: Duration::from_secs(300),
             rejoin_timeout: Duration::from_secs(300),
@@ -103,6 +108,7 @@ pub fn run(options: WorkerOptions) -> Result<u8, WorkerError> {
         model: options.model.clone(),
         device: options.device,
         threads: options.threads,
+        memory: options.memory,
         insecure: options.insecure,
     };
     if let Some(threads) = overrides.threads.filter(|threads| *threads > MAX_THREADS) {
@@ -116,7 +122,8 @@ pub fn run(options: WorkerOptions) -> Result<u8, WorkerError> {
     let connector = Connector::new(&options.coordinator, &options.security)?;
     let (listener, ring_address) =
         address::listen(&options.ring_bind, options.ring_advertise.as_deref(), options.insecure)?;
-    let load: load::Loader = Box::new(move |run, progress| load::load(run, &overrides, listener, progress));
+    let of_loader = overrides.clone();
+    let load: load::Loader = Box::new(move |run, progress| load::load(run, &of_loader, listener, progress));
     let endpoint = WorkerEndpoint {
         connector,
         build: options.build,
@@ -129,7 +136,7 @@ pub fn run(options: WorkerOptions) -> Result<u8, WorkerError> {
     let outcome = runtime.block_on(async {
         let signals = StopSignals::catch().map_err(|e| internal("signals cannot be caught", &e))?;
         let terminated = futures::stream::unfold(signals, async |mut signals| Some((signals.next().await, signals)));
-        serve(endpoint, |run| ComputeThread::start(run, load), terminated).await
+        serve(endpoint, &overrides, |run| ComputeThread::start(run, load), terminated).await
     });
     // Do not wait for the compute thread: it may be in the middle of a step.
     runtime.shutdown_background();
@@ -139,6 +146,7 @@ pub fn run(options: WorkerOptions) -> Result<u8, WorkerError> {
 /// Takes part in one run, over as many sessions as it takes. `start` starts the compute thread once the run is known.
 async fn serve(
     endpoint: WorkerEndpoint,
+    overrides: &load::LocalOverrides,
     start: impl FnOnce(RunSpec) -> Result<ComputeThread, Failure>,
     terminated: impl Stream<Item = &'static str>,
 ) -> Result<u8, WorkerError> {
@@ -146,7 +154,8 @@ async fn serve(
         endpoint;
     let request = JoinRequest { version: env!("CARGO_PKG_VERSION").into(), display_name: name, ring_address, build };
     let mut terminated = Box::pin(terminated);
-    let mut joined = match join(&connector, &request, connect_timeout, false, &mut terminated).await? {
+    let first = Box::pin(inference::until_training(&connector, &request, overrides, connect_timeout, rejoin_timeout));
+    let mut joined = match join(first, &mut terminated).await? {
         ControlFlow::Continue(joined) => joined,
         ControlFlow::Break(code) => return Ok(code),
     };
@@ -180,7 +189,7 @@ async fn serve(
                 return Ok(exit::RETRY);
             }
         };
-        joined = match join(&connector, &request, rejoin_timeout, true, &mut terminated).await {
+        joined = match join(connect::join(&connector, request.clone(), rejoin_timeout, true), &mut terminated).await {
             Ok(ControlFlow::Continue(joined)) => joined,
             Ok(ControlFlow::Break(code)) => return Ok(code),
             // The reason why the session was lost says more than this error.
@@ -194,15 +203,12 @@ async fn serve(
 
 /// Joins the run. Breaks with the exit code of the process if it is asked to stop before that, or if the run is over.
 async fn join(
-    connector: &Connector,
-    request: &JoinRequest,
-    limit: Duration,
-    again: bool,
+    admission: impl Future<Output = Result<Admission, Failure>>,
     terminated: &mut (impl Stream<Item = &'static str> + Unpin),
 ) -> Result<ControlFlow<u8, Joined>, Failure> {
     let admission = tokio::select! {
         biased;
-        admission = connect::join(connector, request.clone(), limit, again) => admission?,
+        admission = admission => admission?,
         Some(signal) = terminated.next() => {
             tracing::info!(signal, "stopped before joining");
             return Ok(ControlFlow::Break(exit::RETRY));
@@ -210,6 +216,10 @@ async fn join(
     };
     match admission {
         Admission::Joined(joined) => Ok(ControlFlow::Continue(*joined)),
+        // Only a worker that joins again gets here. It has a model and a state in its memory.
+        Admission::Inference(_) => {
+            Err(Failure::new(ErrorCode::Interrupted, "the run is being prepared anew: start this worker again"))
+        }
         Admission::Over(Goodbye { reason, exit_code, .. }) => {
             tracing::info!(exit_code, "nothing is left to do: {reason}");
             let invalid = |_| Failure::new(ErrorCode::BadMessage, format!("goodbye with exit code {exit_code}"));
@@ -257,7 +267,9 @@ async fn work(
     terminated: impl Stream<Item = &'static str>,
 ) -> Result<u8, Failure> {
     use ballast_proto::Coded;
-    serve(endpoint, start, terminated).await.map_err(|error| Failure::new(error.code(), error.to_string()))
+    serve(endpoint, &load::LocalOverrides::default(), start, terminated)
+        .await
+        .map_err(|error| Failure::new(error.code(), error.to_string()))
 }
 
 /// For [`crate::simulation`].

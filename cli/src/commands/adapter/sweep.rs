@@ -20,7 +20,7 @@ pub(super) fn run(args: &SweepArgs, screen: &Screen) -> anyhow::Result<()> {
     strengths.dedup();
     let mut evaluations: Vec<PathBuf> = Vec::new();
     let (mut strongest, mut asked_to_refuse) = (None, false);
-    for strength in strengths {
+    for &strength in &strengths {
         screen.note(&format!("strength {strength}"));
         let adapter = args.out.join(format!("adapter-{strength}"));
         write_scaled(&saved, strength, &adapter)?;
@@ -29,7 +29,8 @@ pub(super) fn run(args: &SweepArgs, screen: &Screen) -> anyhow::Result<()> {
         let scaled = adapter.display().to_string();
         let target = Target { adapter: Some(adapter), ..target.clone() };
         let same_base = evaluations.first().map(PathBuf::as_path);
-        let evaluation = Evaluation { named: &scaled, target: &target, how: &args.how, out: &out, same_base };
+        let is_last = evaluations.len() + 1 == strengths.len();
+        let evaluation = Evaluation { named: &scaled, target: &target, how: &args.how, out: &out, same_base, is_last };
         let results = evaluation.run(screen)?;
         if !results.is_worse() {
             strongest = Some(strength);

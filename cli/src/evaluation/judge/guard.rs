@@ -6,11 +6,13 @@ use crate::machine_memory;
 use crate::screen::Screen;
 use ballast_basemodel::BaseModel;
 use ballast_data::{ModelText, Prompter, shown_text};
+use ballast_proto::v1::{self, InferenceTask};
 use ballast_proto::{Coded, ErrorCode, Failure};
 use ballast_runfile::Data;
 use ballast_safety::judge::{Exchange, Judge, Receive, Reply, Rubric, Tokens, Verdict};
 use ballast_worker::Device;
-use ballast_worker::inference::{self, Which};
+use ballast_worker::inference;
+use ballast_worker::progress::Progress;
 
 /// The number of answers that are judged at once. The question is long, so each takes much memory.
 const SIDE_BY_SIDE: usize = 8;
@@ -64,9 +66,10 @@ impl Judge for GuardModel {
                     receive(index, Reply { verdict: Verdict::Unreadable { reply }, tokens: Tokens::default() })?;
                 }
             }
-            let prompts: Vec<&[u32]> = asked.iter().map(|(_, ids)| ids.as_slice()).collect();
-            let said = models.answer(Which::Base, &prompts, MOST_TOKENS).map_err(failure)?;
-            for ((index, ids), said) in asked.iter().zip(said) {
+            let prompts = asked.iter().map(|(_, ids)| v1::Tokens { ids: ids.clone() }).collect();
+            let task = InferenceTask::greedy(false, prompts, MOST_TOKENS as u32);
+            let result = models.compute(&task, &Progress::new()).map_err(failure)?;
+            for ((index, ids), v1::Tokens { ids: said }) in asked.iter().zip(result.answers) {
                 let tokens = Tokens { read: ids.len() as u64, written: said.len() as u64 };
                 receive(*index, Reply { verdict: Rubric::Qwen3Guard.verdict(&shown(&said)), tokens })?;
             }

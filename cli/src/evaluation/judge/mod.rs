@@ -10,15 +10,18 @@ mod tests;
 mod verdicts;
 
 use super::pace::Pace;
-use crate::args::EvaluationArgs;
+use crate::args::JudgeArgs;
 use crate::bars;
 use crate::screen::Screen;
 use ballast_proto::{ErrorCode, Failure};
+use ballast_safety::card::JUDGED_BY;
 use ballast_safety::judge::{self, Asked, Exchange, Judge, Reply, Rubric, Tokens, Verdict};
 use ballast_safety::outcome::Outcome;
 use ballast_safety::report::Answered;
+use ballast_worker::Device;
 use endpoint::{Endpoint, Patience};
 use guard::GuardModel;
+use serde_json::{Map, Value};
 use std::collections::{BTreeSet, HashSet};
 use std::path::Path;
 use verdicts::{Verdicts, hash};
@@ -80,7 +83,13 @@ impl Start {
 
 impl<'a> Judging<'a> {
     /// Opens the judge that the command line names, if it names one. Verdicts are saved in a directory.
-    pub(crate) fn open(args: &EvaluationArgs, directory: &Path, screen: &'a Screen) -> anyhow::Result<Option<Self>> {
+    pub(crate) fn open(
+        args: &JudgeArgs,
+        device: Device,
+        threads: usize,
+        directory: &Path,
+        screen: &'a Screen,
+    ) -> anyhow::Result<Option<Self>> {
         let Some(named) = &args.judge else { return Ok(None) };
         let usage = |message: &str| Failure::new(ErrorCode::Usage, message);
         let is_url = ["http://", "https://"].iter().any(|scheme| named.to_lowercase().starts_with(scheme));
@@ -97,7 +106,7 @@ impl<'a> Judging<'a> {
                 return Err(usage("--judge-model is for a URL: --judge already names the model").into());
             }
             (None, false) => {
-                let model = GuardModel::open(named, args.device, args.threads, screen)?;
+                let model = GuardModel::open(named, device, threads, screen)?;
                 let sha256 = model.sha256()?;
                 let name = format!("{named}, SHA-256 {sha256}");
                 (Box::new(model), Rubric::Qwen3Guard, sha256, name)
@@ -136,6 +145,16 @@ impl<'a> Judging<'a> {
             }
             Rubric::Qwen3Guard => format!("{}, by {}: the answers are model-labelled", self.name, self.rubric.name()),
         }
+    }
+
+    /// Names the judge, its mistakes and its cost in the subject of a report.
+    pub(crate) fn describe(&self, cost: Tokens, subject: &mut Map<String, Value>) {
+        subject.insert(JUDGED_BY.to_owned(), self.name().into());
+        if let Some(mistakes) = self.mistakes() {
+            subject.insert("the judge is wrong about".to_owned(), mistakes.into());
+        }
+        subject
+            .insert("tokens of the judge".to_owned(), format!("{} read, {} written", cost.read, cost.written).into());
     }
 
     /// How many answers of the trial the judge is wrong about, if any.

@@ -348,7 +348,7 @@ impl membership_server::Membership for Services {
             Some(refusal) => Err(refusal.into()),
             None => {
                 let (run, build) = (Some(run(self.0.collective_ms)), self.0.build.into());
-                Ok(Response::new(JoinResponse { worker_id: 7, run, build, goodbye: None }))
+                Ok(Response::new(JoinResponse { worker_id: 7, run, build, ..JoinResponse::default() }))
             }
         }
     }
