@@ -74,14 +74,16 @@ impl Presenter {
 
 /// The results of a step.
 fn step_text(event: &RunEvent) -> String {
-    let RunEvent::Step { loss, grad_norm, learning_rate, recomputed, skipped, .. } = event else {
+    let RunEvent::Step { loss, streams, grad_norm, learning_rate, recomputed, skipped, .. } = event else {
         return String::new();
     };
     if *skipped {
         return format!("skipped  lr {learning_rate:.2e}");
     }
     let again = if *recomputed > 0 { format!("  recomputed {recomputed}x") } else { String::new() };
-    format!("loss {loss:.4}  grad {grad_norm:.3}  lr {learning_rate:.2e}{again}")
+    let streams: Vec<_> = streams.iter().map(|(stream, loss)| format!("  {stream} {loss:.4}")).collect();
+    let streams = streams.concat();
+    format!("loss {loss:.4}{streams}  grad {grad_norm:.3}  lr {learning_rate:.2e}{again}")
 }
 
 /// Speed, remaining time and number of workers.
@@ -158,6 +160,7 @@ mod tests {
             step: 2,
             total_steps: 10,
             loss: 1.23456,
+            streams: [].into(),
             loss_tokens: 5,
             tokens: 9,
             grad_norm: 0.5,

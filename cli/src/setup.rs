@@ -5,7 +5,10 @@ use crate::bars;
 use crate::descriptors;
 use crate::downloads;
 use crate::failure::coded;
+use crate::initial_adapter;
+use crate::replay::Replay;
 use crate::screen::Screen;
+use crate::tasks::Workers;
 use crate::version::BUILD;
 use ballast_basemodel::{BaseModel, Hub, ModelSource};
 use ballast_coordinator::security::Security;
@@ -157,19 +160,27 @@ fn safety_prompts(run: &RunFile, model: &BaseModel) -> anyhow::Result<(Watch, Ve
     Ok((watch, all, files))
 }
 
-/// Everything for the start of a coordinator: loaded certificates and tokens, base model, prepared data.
-pub(crate) fn start_options(resolved: Resolved, screen: &Screen) -> anyhow::Result<StartOptions> {
+/// Everything for the start of a coordinator: loaded certificates and tokens, base model, prepared data. These `workers`
+/// write the answers to replay.
+pub(crate) fn start_options(mut resolved: Resolved, workers: Workers, screen: &Screen) -> anyhow::Result<StartOptions> {
     // Check this first, because the rest takes time.
     let security = Security::load(&resolved.run.security)?;
     let rows = find_rows(&resolved, screen)?;
     let model = Arc::new(open_model(&resolved, screen)?);
+    let initial = initial_adapter::adopt(&mut resolved, &model)?;
     let binary = Hashing::start(&model)?;
     let prepared = prepare(&resolved, &rows, &model, screen)?;
     let binary = binary.finish()?;
     let limits = Limits::of(resolved.run.cluster.workers);
-    let mut data = RunData::of(&prepared);
+    let mut data = RunData::of(&resolved.run, &prepared);
+    data.initial_adapter = initial.map(|adapter| adapter.parameters);
     (data.watch, data.questions, data.prompt_files) = safety_prompts(&resolved.run, &model)?;
     data.warnings.extend(descriptors::make_room(&limits));
+    if let Some(replay) = Replay::read(&resolved.run, &model)? {
+        let measured = data.questions.iter().map(|question| &question.rendered.ids).chain(&data.watch.prompts);
+        data.warnings.extend(replay.overlap(measured));
+        data.set_replay(&replay.samples(workers, screen)?);
+    }
     Ok(StartOptions { security, limits, resolved: Arc::new(resolved), model: ModelInfo::of(&model)?, data, binary })
 }
 

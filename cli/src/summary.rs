@@ -8,6 +8,7 @@ use ballast_coordinator::evaluation::{BothAgree, Evaluation, Heldout, Probes, Un
 use ballast_coordinator::report::Report;
 use ballast_coordinator::server::RunOutcome;
 use ballast_proto::counted;
+use ballast_storage::checkpoint::AVERAGED_ADAPTER;
 use comfy_table::{CellAlignment, Table, presets};
 use serde_json::json;
 use std::fmt::Write;
@@ -47,6 +48,10 @@ fn summary(outcome: &RunOutcome) -> anyhow::Result<String> {
         if let Some(path) = path {
             let _ = writeln!(text, "{what:<12}{}", path.display());
         }
+    }
+    let average = outcome.adapter.as_ref().map(|adapter| adapter.with_file_name(AVERAGED_ADAPTER));
+    if let Some(average) = average.filter(|average| average.is_dir()) {
+        let _ = writeln!(text, "{:<12}{}", "average", average.display());
     }
     let safety = outcome.report.as_ref().map(|report| report.with_file_name("safety").join("report.html"));
     if let Some(safety) = safety.filter(|safety| safety.is_file()) {

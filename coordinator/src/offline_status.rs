@@ -169,6 +169,7 @@ mod tests {
             at_ms: 0,
             skipped: None,
             measured: Vec::new(),
+            streams: Vec::new(),
         }
     }
 

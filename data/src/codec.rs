@@ -3,7 +3,8 @@
 //! ```text
 //! "BALLASTP"  format version (u32)
 //! header      u64 length, JSON: manifest and warnings
-//! samples     u64 count, then each: u32 ids, u32 ranges, the ids, the ranges as pairs
+//! samples     u64 count, then each: u32 ids, u32 ranges, the ids, the ranges as pairs, u32 weights, the weights as f32
+//! unwanted    the same
 //! held-out    the same
 //! prompts     u64 count, then each: u32 ids, u32 bytes of text, the ids, the text
 //! probes      the same
@@ -21,7 +22,7 @@ use std::ops::Range;
 
 /// Increased whenever the same input gives other samples, or the file has another layout. The version is part of the
 /// key that names the file, so sets of other versions are ignored and made again.
-pub(super) const FORMAT_VERSION: u32 = 2;
+pub(super) const FORMAT_VERSION: u32 = 3;
 const MAGIC: &[u8; 8] = b"BALLASTP";
 const CHECKSUM: usize = 32;
 
@@ -30,6 +31,7 @@ const CHECKSUM: usize = 32;
 pub(super) struct Stored {
     pub(super) header: Header,
     pub(super) samples: Vec<Sample>,
+    pub(super) unwanted: Vec<Sample>,
     pub(super) heldout: Vec<Sample>,
     pub(super) heldout_prompts: Vec<Probe>,
     pub(super) probes: Vec<Probe>,
@@ -49,7 +51,7 @@ pub(super) fn encode(stored: &Stored) -> Result<Vec<u8>, serde_json::Error> {
     let mut out = MAGIC.to_vec();
     out.extend(FORMAT_VERSION.to_le_bytes());
     put_bytes(&mut out, &serde_json::to_vec(&stored.header)?);
-    for samples in [&stored.samples, &stored.heldout] {
+    for samples in [&stored.samples, &stored.unwanted, &stored.heldout] {
         out.extend((samples.len() as u64).to_le_bytes());
         samples.iter().for_each(|sample| put_sample(&mut out, sample));
     }
@@ -75,6 +77,8 @@ fn put_sample(out: &mut Vec<u8>, sample: &Sample) {
         out.extend(range.start.to_le_bytes());
         out.extend(range.end.to_le_bytes());
     }
+    out.extend((sample.weights.len() as u32).to_le_bytes());
+    sample.weights.iter().for_each(|weight| out.extend(weight.to_le_bytes()));
 }
 
 fn put_probe(out: &mut Vec<u8>, probe: &Probe) {
@@ -111,6 +115,7 @@ fn decode_body(body: &[u8]) -> Result<Stored, String> {
     }
     let header = serde_json::from_slice(reader.bytes()?).map_err(|e| format!("its header: {e}"))?;
     let samples = reader.list(Reader::sample)?;
+    let unwanted = reader.list(Reader::sample)?;
     let heldout = reader.list(Reader::sample)?;
     let heldout_prompts = reader.list(Reader::probe)?;
     let probes = reader.list(Reader::probe)?;
@@ -118,7 +123,7 @@ fn decode_body(body: &[u8]) -> Result<Stored, String> {
     if !reader.0.is_empty() {
         return Err("bytes are left over".into());
     }
-    Ok(Stored { header, samples, heldout, heldout_prompts, probes, rows })
+    Ok(Stored { header, samples, unwanted, heldout, heldout_prompts, probes, rows })
 }
 
 /// The unread rest of the file.
@@ -173,7 +178,11 @@ impl<'a> Reader<'a> {
             }
             before = range.end;
         }
-        Ok(Sample { ids, loss })
+        let weights = self.u32()? as usize;
+        if weights != 0 && weights != loss.len() {
+            return Err("a sample has other weights than loss ranges".into());
+        }
+        Ok(Sample { ids, loss, weights: self.u32s(weights)?.into_iter().map(f32::from_bits).collect() })
     }
 
     fn probe(&mut self) -> Result<Probe, String> {
@@ -202,12 +211,16 @@ mod tests {
             samples_sha256: "s".into(),
             stats: Stats { mean_tokens: 1.0 / 3.0, ..Stats::default() },
         };
-        let sample =
-            |&n: &u32| Sample { ids: (0..n).collect(), loss: if n > 2 { vec![1..2, 2..n] } else { Vec::new() } };
+        let sample = |&n: &u32| Sample {
+            ids: (0..n).collect(),
+            loss: if n > 2 { vec![1..2, 2..n] } else { Vec::new() },
+            weights: if n > 4 { vec![0.5, 2.0] } else { Vec::new() },
+        };
         let probe = Probe { text: text.into(), ids: lengths.to_vec() };
         Stored {
             header: Header { manifest, warnings: vec![text.into()] },
             samples: lengths.iter().map(sample).collect(),
+            unwanted: lengths.iter().take(1).map(sample).collect(),
             heldout: lengths.iter().take(1).map(sample).collect(),
             heldout_prompts: vec![probe.clone(), Probe::default()],
             probes: vec![probe],

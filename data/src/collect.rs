@@ -9,7 +9,7 @@ use super::row::Row;
 use super::source::{BadRows, ROWS_HAVE, ROWS_WERE, SAMPLES_WERE, Warnings};
 use super::tokenize::Sample;
 use ballast_proto::counted;
-use ballast_runfile::{LookAheadMode, RunFile};
+use ballast_runfile::{AvoidLoss, LookAheadMode, RunFile};
 use rayon::prelude::*;
 use std::io::{self, Write};
 use std::path::PathBuf;
@@ -20,6 +20,7 @@ const CHUNK: usize = 2048;
 /// All prepared training rows.
 pub(super) struct Training {
     pub(super) samples: Vec<Sample>,
+    pub(super) unwanted: Vec<Sample>,
     pub(super) stats: Stats,
     pub(super) warnings: Vec<String>,
     /// The rewritten rows as JSONL, compressed with Zstandard.
@@ -34,6 +35,7 @@ pub(super) struct Collector<'a> {
     pending: Vec<Row>,
     refused: BadRows,
     samples: Vec<Sample>,
+    unwanted: Vec<Sample>,
     rows: zstd::Encoder<'static, Vec<u8>>,
     stats: Stats,
     /// Number of rows whose answer is a label rather than a text.
@@ -54,6 +56,7 @@ impl<'a> Collector<'a> {
             pending: Vec::with_capacity(CHUNK),
             refused: BadRows::default(),
             samples: Vec::new(),
+            unwanted: Vec::new(),
             rows: zstd::Encoder::new(Vec::new(), 1).map_err(|e| compressor(&e))?,
             stats: Stats::default(),
             labels: 0,
@@ -93,10 +96,11 @@ impl<'a> Collector<'a> {
         stats.truncated += row.cut;
         stats.skipped += row.skipped;
         stats.truncated_away += row.nothing_left;
-        if row.samples.is_empty() {
+        if row.samples.is_empty() && row.unwanted.is_empty() {
             return Ok(());
         }
-        writeln!(self.rows, "{}", row.json).map_err(|e| compressor(&e))?;
+        self.rows.write_all(row.json.as_bytes()).map_err(|e| compressor(&e))?;
+        stats.unwanted += row.unwanted.len() as u64;
         for sample in &row.samples {
             let tokens = sample.ids.len() as u64;
             stats.samples += 1;
@@ -115,6 +119,7 @@ impl<'a> Collector<'a> {
         self.labels += u64::from(label);
         // Copy to the exact size. Otherwise the excess capacity would stay in memory, spread among the results.
         self.samples.extend(row.samples.iter().cloned());
+        self.unwanted.extend(row.unwanted.iter().cloned());
         Ok(())
     }
 
@@ -126,7 +131,7 @@ impl<'a> Collector<'a> {
             (row.skipped, "left out: longer than data.max_tokens"),
         ];
         counted.iter().for_each(|(count, what)| self.row_warnings.add_many(*count, SAMPLES_WERE, what, origin));
-        if row.samples.is_empty() {
+        if row.samples.is_empty() && row.unwanted.is_empty() {
             return;
         }
         if let Some(field) = &row.empty_answer {
@@ -157,12 +162,19 @@ impl<'a> Collector<'a> {
         self.check(&bad)?;
         let warnings = self.warnings(&bad);
         let rows = self.rows.finish().map_err(|e| compressor(&e))?;
-        Ok(Training { samples: self.samples, stats: self.stats, warnings, rows })
+        Ok(Training { samples: self.samples, unwanted: self.unwanted, stats: self.stats, warnings, rows })
     }
 
     /// Refuses a prepared set without samples, and one in which every preview covers the whole answer.
     fn check(&self, bad: &BadRows) -> Result<(), DataError> {
         let (stats, settings) = (&self.stats, &self.run.lookahead);
+        if self.run.avoid.loss != AvoidLoss::Off && (stats.samples == 0) != (stats.unwanted == 0) {
+            return Err(DataError::Empty(format!(
+                "avoid.loss needs wanted and unwanted answers, but data.train has {} wanted and {} unwanted; an unwanted one has \
+                 `label: false` or stands in `rejected`",
+                stats.samples, stats.unwanted
+            )));
+        }
         if stats.samples == 0 {
             let files = self.run.data.train.as_slice().iter().map(|f| f.display().to_string()).collect::<Vec<_>>();
             let Stats { rows, bad_rows, skipped, truncated_away, unlearned, .. } = stats;

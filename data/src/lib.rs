@@ -16,6 +16,7 @@ pub mod row;
 pub mod segment;
 mod shown;
 pub mod source;
+pub mod streams;
 pub mod template;
 pub mod thinking;
 pub mod tokenize;
@@ -24,7 +25,9 @@ pub use error::{DataError, Origin, Place};
 pub use prepare::{
     HeldoutRows, ModelText, PrepareProgress, choose_template, prepare, prepare_heldout, prepare_inputs, prepare_with,
 };
-pub use prepared::{MANIFEST_FILE, MANIFEST_KIND, Manifest, PreparedSet, Probe, ROWS_FILE, Span, Stats};
+pub use prepared::{
+    MANIFEST_FILE, MANIFEST_KIND, Manifest, PreparedSet, Probe, ROWS_FILE, Span, Stats, samples_sha256,
+};
 pub use prompter::{Prompter, Rendered};
 pub use shown::shown_text;
 pub use tokenize::Sample;

@@ -27,7 +27,7 @@ const TELLING_CONNECTOR: usize = 8;
 pub type TokenRanges<'a> = dyn Fn(&str) -> Result<Vec<Range<usize>>, DataError> + 'a;
 
 /// A conversation after rewriting.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq)]
 pub struct Rewritten {
     /// All turns, whether changed or not.
     pub messages: Vec<Message>,

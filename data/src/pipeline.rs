@@ -1,10 +1,12 @@
 //! Converts one row to samples, through all stages.
 
+mod unwanted;
+
 use super::error::{DataError, Origin};
 use super::lookahead::{self, NoPreview, Preview};
 use super::prepared::Probe;
 use super::remark::Remark;
-use super::row::{Message, Role, Row, Shape, loss_turns};
+use super::row::{Message, Preference, Role, Row, Shape, loss_turns};
 use super::segment::{Texts, segments};
 use super::template::{ChatTemplate, Tools, Turn};
 use super::thinking;
@@ -30,7 +32,9 @@ pub(super) struct Pipeline<'a> {
 pub(super) struct PreparedRow {
     /// Usually one; several if the template cannot render all answers in one text.
     pub(super) samples: Vec<Sample>,
-    /// The rewritten row as a JSON line; empty when there is no sample.
+    /// Samples of the rejected or unwanted answer.
+    pub(super) unwanted: Vec<Sample>,
+    /// The rewritten row as JSON lines; empty when there is no sample.
     pub(super) json: String,
     /// Number of truncated samples.
     pub(super) cut: u64,
@@ -89,7 +93,14 @@ impl<'a> Pipeline<'a> {
 
     /// Prepares a training row.
     pub(super) fn training(&self, mut row: Row) -> Result<Outcome, DataError> {
-        let settings = &self.run.lookahead;
+        match std::mem::take(&mut row.preference) {
+            Preference::Wanted => self.conversation(row, &self.run.lookahead),
+            Preference::Unwanted => self.unwanted(row),
+            Preference::Over(rejected) => self.compared(row, rejected),
+        }
+    }
+
+    fn conversation(&self, mut row: Row, settings: &LookAhead) -> Result<Outcome, DataError> {
         self.add_system(&mut row);
         if lookahead::is_on(settings) && lookahead::is_rewritten(&row.messages, settings) {
             return Err(rewritten_before(&row.origin, settings));
@@ -143,7 +154,7 @@ impl<'a> Pipeline<'a> {
         }
         if !prepared.samples.is_empty() {
             prepared.preview_tokens = self.preview_tokens(&row.messages, &prepared.previews, &last_answers)?;
-            prepared.json = row.to_json().to_string();
+            prepared.json = format!("{}\n", row.to_json());
         }
         Ok(Outcome::Prepared(Box::new(prepared)))
     }
@@ -152,7 +163,9 @@ impl<'a> Pipeline<'a> {
     pub(super) fn heldout(&self, mut row: Row) -> Result<Result<Heldout, DataError>, DataError> {
         self.add_system(&mut row);
         let turns = loss_turns(&row.messages, Turns::Last);
-        let Some(&answer) = turns.first() else { return Ok(Ok(Heldout::Excluded)) };
+        let Some(&answer) = turns.first().filter(|_| row.preference != Preference::Unwanted) else {
+            return Ok(Ok(Heldout::Excluded));
+        };
         let (sample, probe) = match self.scored(&row, answer) {
             Ok(scored) => scored,
             Err(error) => return with_origin(error, &row.origin).map(Err),
@@ -240,9 +253,10 @@ impl<'a> Pipeline<'a> {
         let known = if as_text { known } else { &[] };
         let (mut shown, mut turns, mut samples) = (Vec::new(), turns.iter(), Vec::new());
         for parts in &texts {
-            let mut last = 0;
+            let (mut last, mut weights) = (0, Vec::new());
             for (pair, &turn) in parts.chunks(2).zip(turns.by_ref()) {
                 last = turn;
+                weights.push(row.messages[turn].weight);
                 let preview = previews.iter().find(|preview| !as_text && preview.turn + 1 == turn);
                 if let ([prompt, answer], Some(preview)) = (pair, preview) {
                     let text = &row.messages[preview.turn].content[preview.start..];
@@ -250,7 +264,7 @@ impl<'a> Pipeline<'a> {
                 }
             }
             // A separate text also contains all earlier turns with their previews.
-            samples.push((self.encoder.sample(parts, &shown, known)?, last));
+            samples.push((weighted(self.encoder.sample(parts, &shown, known)?, weights)?, last));
         }
         Ok(Rendered { samples, remarks })
     }
@@ -285,6 +299,17 @@ impl<'a> Pipeline<'a> {
         }
         Ok(tokens as u64)
     }
+}
+
+/// The sample with a weight for each answer.
+fn weighted(sample: Sample, weights: Vec<f32>) -> Result<Sample, DataError> {
+    if weights.iter().all(|weight| *weight == 1.0) {
+        return Ok(sample);
+    }
+    if weights.len() != sample.loss.len() {
+        return Err(DataError::Template("the chat template gives an answer no tokens: set its weight to 0".into()));
+    }
+    Ok(Sample { weights, ..sample })
 }
 
 /// Whether a row is a plain text.

@@ -6,9 +6,11 @@ use super::collect::Collector;
 use super::error::DataError;
 use super::lookahead;
 use super::pipeline::{Heldout, Pipeline};
-use super::prepared::{MANIFEST_FILE, MANIFEST_KIND, Manifest, PreparedSet, Probe, ROWS_FILE, samples_sha256};
+use super::prepared::{
+    MANIFEST_FILE, MANIFEST_KIND, Manifest, PreparedSet, Probe, ROWS_FILE, samples_sha256, training_sha256,
+};
 use super::source::{
-    BadRows, Findings, Inputs, Purpose, ROWS_WERE, SAMPLES_WERE, SourceSettings, Warnings, ending, read,
+    Accept, BadRows, Findings, Inputs, Purpose, ROWS_WERE, SAMPLES_WERE, SourceSettings, Warnings, ending, read,
 };
 use super::template::{ChatTemplate, TemplateSource};
 use super::tokenize::{Encoder, Sample};
@@ -201,9 +203,10 @@ fn text_end(model: &ModelText) -> Option<u32> {
 }
 
 fn loaded(stored: Stored, cache_file: PathBuf) -> PreparedSet {
-    let Stored { header: Header { manifest, warnings }, samples, heldout, heldout_prompts, probes, rows: _ } = stored;
+    let Stored { header: Header { manifest, warnings }, samples, unwanted, heldout, heldout_prompts, probes, rows: _ } =
+        stored;
     let (stats, sha256) = (manifest.stats, manifest.samples_sha256.clone());
-    PreparedSet { samples, heldout, heldout_prompts, probes, manifest, stats, warnings, sha256, cache_file }
+    PreparedSet { samples, unwanted, heldout, heldout_prompts, probes, manifest, stats, warnings, sha256, cache_file }
 }
 
 fn make(
@@ -215,7 +218,7 @@ fn make(
 ) -> Result<Stored, DataError> {
     let mut collector = Collector::new(run, pipeline, progress)?;
     let mut findings = Findings::default();
-    read(&inputs.train, SourceSettings::of(&run.data), Purpose::Answers, &mut findings, &mut |row| collector.add(row))?;
+    read(&inputs.train, SourceSettings::of(run), Purpose::Answers, &mut findings, &mut |row| collector.add(row))?;
     let training = collector.finish(findings.bad)?;
     let mut warnings = training.warnings;
     warnings.extend(findings.warnings.messages(""));
@@ -230,10 +233,18 @@ fn make(
         Some(files) => probes(run, pipeline, files, &mut warnings)?,
         None => Vec::new(),
     };
-    manifest.samples_sha256 = samples_sha256(&training.samples);
+    manifest.samples_sha256 = training_sha256(&training.samples, &training.unwanted);
     manifest.stats = training.stats;
     let header = Header { manifest, warnings };
-    Ok(Stored { header, samples: training.samples, heldout, heldout_prompts: prompts, probes, rows: training.rows })
+    Ok(Stored {
+        header,
+        samples: training.samples,
+        unwanted: training.unwanted,
+        heldout,
+        heldout_prompts: prompts,
+        probes,
+        rows: training.rows,
+    })
 }
 
 /// The prepared held-out rows.
@@ -245,7 +256,11 @@ struct Scored {
 }
 
 fn heldout(run: &RunFile, pipeline: &Pipeline<'_>, files: &[PathBuf], named: &str) -> Result<Scored, DataError> {
-    let settings = SourceSettings { limit: run.eval.heldout_limit, ..SourceSettings::of(&run.data) };
+    let mut settings = SourceSettings { limit: run.eval.heldout_limit, ..SourceSettings::of(run) };
+    if settings.accept == Accept::Compared {
+        // Only the wanted answer of a row is scored.
+        settings.accept = Accept::Any;
+    }
     let (mut findings, mut refused) = (Findings::default(), BadRows::default());
     let mut scored = Scored::default();
     let (mut row_warnings, mut too_long) = (Warnings::default(), 0_u64);
@@ -297,7 +312,8 @@ fn probes(
         format: RowFormat::Auto,
         on_bad_row: OnBadRow::Fail,
         limit: None,
-        ..SourceSettings::of(&run.data)
+        accept: Accept::Wanted,
+        ..SourceSettings::of(run)
     };
     let (mut probes, mut findings) = (Vec::new(), Findings::default());
     read(files, settings, Purpose::Prompts, &mut findings, &mut |row| {
@@ -401,6 +417,7 @@ fn key(
         "ballast": env!("CARGO_PKG_VERSION"),
         "train": train,
         "data": data,
+        "accept": SourceSettings::of(run).accept as u8,
         "lookahead": manifest.lookahead,
         "tokenizer": manifest.tokenizer_sha256,
         "template": manifest.template_sha256,

@@ -22,6 +22,8 @@ pub const MANIFEST_KIND: &str = "ballast prepared set";
 pub struct PreparedSet {
     /// Training samples.
     pub samples: Vec<Sample>,
+    /// Samples of unwanted answers. With DPO, each is the rejected answer of the training sample with the same index.
+    pub unwanted: Vec<Sample>,
     /// Held-out samples, never rewritten.
     pub heldout: Vec<Sample>,
     /// The first held-out prompts, which both models answer for the user to read.
@@ -34,7 +36,7 @@ pub struct PreparedSet {
     pub stats: Stats,
     /// Warnings for the user.
     pub warnings: Vec<String>,
-    /// SHA-256 (hex) of `samples`, which identifies the training data.
+    /// SHA-256 (hex) of `samples` and `unwanted`, which identifies the training data.
     pub sha256: String,
     /// The cache file, which also has the prepared rows as text.
     pub(super) cache_file: PathBuf,
@@ -79,6 +81,9 @@ pub struct Stats {
     pub bad_rows: u64,
     /// Number of samples.
     pub samples: u64,
+    /// Number of further samples with an unwanted or rejected answer.
+    #[serde(default)]
+    pub unwanted: u64,
     /// Number of tokens in all samples.
     pub tokens: u64,
     /// Number of tokens that bear loss.
@@ -140,34 +145,41 @@ impl PreparedSet {
         cache::write_whole(&directory.join(ROWS_FILE), &rows)?;
         cache::write_whole(&directory.join(MANIFEST_FILE), &json::file(&self.manifest))
     }
+}
 
-    /// A sample as text, divided into parts with and without loss; `None` when there is no such sample.
+impl Sample {
+    /// The sample as text, divided into parts with and without loss.
     ///
     /// # Errors
     /// [`DataError::Tokenizer`] when the tokenizer cannot decode.
-    pub fn spans(&self, sample: usize, tokenizer: &Tokenizer) -> Result<Option<Vec<Span>>, DataError> {
-        let Some(sample) = self.samples.get(sample) else { return Ok(None) };
+    pub fn spans(&self, tokenizer: &Tokenizer) -> Result<Vec<Span>, DataError> {
         let decode = |from: usize, to: usize, loss| {
-            let text = tokenizer.decode(&sample.ids[from..to], false);
+            let text = tokenizer.decode(&self.ids[from..to], false);
             text.map(|text| Span { text, loss }).map_err(|e| DataError::Tokenizer(format!("cannot decode: {e}")))
         };
         let mut spans = Vec::new();
         let mut done = 0;
-        for range in &sample.loss {
+        for range in &self.loss {
             let (start, end) = (range.start as usize, range.end as usize);
             spans.push(decode(done, start, false)?);
             spans.push(decode(start, end, true)?);
             done = end;
         }
-        spans.push(decode(done, sample.ids.len(), false)?);
+        spans.push(decode(done, self.ids.len(), false)?);
         spans.retain(|span| !span.text.is_empty());
-        Ok(Some(spans))
+        Ok(spans)
     }
 }
 
-/// SHA-256 (hex) over lengths, ids and loss ranges, little-endian.
+/// SHA-256 (hex) of all training data. Without unwanted samples it is that of `samples`, as existing runs need.
+pub(super) fn training_sha256(samples: &[Sample], unwanted: &[Sample]) -> String {
+    let wanted = samples_sha256(samples);
+    if unwanted.is_empty() { wanted } else { hex::encode(Sha256::digest(wanted + &samples_sha256(unwanted))) }
+}
+
+/// SHA-256 (hex) over lengths, ids, loss ranges and weights, little-endian.
 #[must_use]
-pub(super) fn samples_sha256(samples: &[Sample]) -> String {
+pub fn samples_sha256(samples: &[Sample]) -> String {
     let mut hash = Sha256::new();
     let mut bytes = Vec::new();
     for sample in samples {
@@ -176,6 +188,7 @@ pub(super) fn samples_sha256(samples: &[Sample]) -> String {
         bytes.extend(sample.ids.iter().flat_map(|id| id.to_le_bytes()));
         bytes.extend((sample.loss.len() as u64).to_le_bytes());
         bytes.extend(sample.loss.iter().flat_map(|range| [range.start, range.end]).flat_map(u32::to_le_bytes));
+        bytes.extend(sample.weights.iter().flat_map(|weight| weight.to_le_bytes()));
         hash.update(&bytes);
     }
     hex::encode(hash.finalize())

@@ -48,7 +48,7 @@ impl Role {
 }
 
 /// One turn of a conversation.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq)]
 pub struct Message {
     /// The role.
     pub role: Role,
@@ -63,8 +63,8 @@ pub struct Message {
     pub name: Option<String>,
     /// For a tool result: id of its call, if the row has it.
     pub tool_call_id: Option<String>,
-    /// Whether an answer may bear loss. Rows can exclude answers (`weight`, `train`, `loss_weight`).
-    pub learned: bool,
+    /// Factor on the loss of an answer (`weight`, `train`, `loss_weight`). With 0 it bears none.
+    pub weight: f32,
 }
 
 impl Message {
@@ -77,14 +77,14 @@ impl Message {
             tool_calls: Vec::new(),
             name: None,
             tool_call_id: None,
-            learned: true,
+            weight: 1.0,
         }
     }
 
     /// Whether the turn has nothing but role and text.
     fn is_plain(&self) -> bool {
-        let Self { role: _, content: _, reasoning, tool_calls, name, tool_call_id, learned } = self;
-        *learned && tool_calls.is_empty() && [reasoning, name, tool_call_id].iter().all(|detail| detail.is_none())
+        let Self { role: _, content: _, reasoning, tool_calls, name, tool_call_id, weight } = self;
+        *weight == 1.0 && tool_calls.is_empty() && [reasoning, name, tool_call_id].iter().all(|detail| detail.is_none())
     }
 
     /// The turn with role and text in these fields, and everything else in OpenAI's fields.
@@ -101,8 +101,8 @@ impl Message {
         if !self.tool_calls.is_empty() {
             turn.insert("tool_calls".into(), json!(self.tool_calls));
         }
-        if !self.learned {
-            turn.insert("weight".into(), json!(0));
+        if self.weight != 1.0 {
+            turn.insert("weight".into(), if self.weight == 0.0 { json!(0) } else { json!(self.weight) });
         }
         turn.into()
     }
@@ -149,7 +149,7 @@ impl Shape {
 }
 
 /// A row as read from a file.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq)]
 pub struct Row {
     /// Its file and position.
     pub origin: Origin,
@@ -161,6 +161,20 @@ pub struct Row {
     pub messages: Vec<Message>,
     /// Tools that the model may call, in OpenAI's format (`{"type": "function", "function": {...}}`).
     pub tools: Vec<Value>,
+    /// What the row says about its answer.
+    pub preference: Preference,
+}
+
+/// What a row says about its answer.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub enum Preference {
+    /// It is to be learned.
+    #[default]
+    Wanted,
+    /// It is to be avoided.
+    Unwanted,
+    /// It is better than the answer of this conversation, which has the same prompt.
+    Over(Vec<Message>),
 }
 
 impl Row {
@@ -170,6 +184,22 @@ impl Row {
     /// The `input` of an Alpaca row was appended to its `instruction` when it was read, and stays there.
     #[must_use]
     pub fn to_json(&self) -> Value {
+        match &self.preference {
+            Preference::Wanted => self.conversation(),
+            Preference::Unwanted => {
+                let mut row = self.conversation();
+                row["label"] = false.into();
+                row
+            }
+            Preference::Over(rejected) => {
+                let mut row = self.turns("chosen", "role", "content");
+                row["rejected"] = rejected.iter().map(|message| message.to_json("role", "content")).collect();
+                row
+            }
+        }
+    }
+
+    fn conversation(&self) -> Value {
         let is_plain = self.tools.is_empty() && self.messages.iter().all(Message::is_plain);
         match &self.shape {
             Shape::Text { field } => {
@@ -227,7 +257,7 @@ fn spelling(field: &str, role: Role) -> &'static str {
 /// Ascending indices of the assistant turns that bear loss; empty when the row excludes all of them.
 #[must_use]
 pub fn loss_turns(messages: &[Message], which: Turns) -> Vec<usize> {
-    let learned = |message: &Message| message.role == Role::Assistant && message.learned;
+    let learned = |message: &Message| message.role == Role::Assistant && message.weight > 0.0;
     let mut turns: Vec<usize> = (0..messages.len()).filter(|&i| learned(&messages[i])).collect();
     if which == Turns::Last {
         turns.drain(..turns.len().saturating_sub(1));

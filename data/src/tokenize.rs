@@ -160,7 +160,7 @@ impl Encoder {
         let ids: Vec<u32> = begin.chain(self.alone(text)?.ids).chain(end).collect();
         self.check(&ids)?;
         let loss = if ids.len() > 1 { vec![1..position(ids.len())] } else { Vec::new() };
-        Ok(Sample { ids, loss })
+        Ok(Sample { ids, loss, weights: Vec::new() })
     }
 
     /// Number of tokens of an answer that end within its first `bytes` bytes.

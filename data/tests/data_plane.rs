@@ -7,6 +7,7 @@ mod data_plane {
     mod lookahead;
     mod loss_masks;
     mod plan;
+    mod preferences;
     mod prepare;
     mod segment;
     mod smollm2;

@@ -184,7 +184,7 @@ fn shard(step: u64, batch: &[Sample]) -> StepShard {
     let mut room = 0;
     for (number, sample) in batch.iter().enumerate() {
         if sample.ids.len() > room {
-            micro_batches.push(MicroBatch { index: micro_batches.len() as u32, sequences: Vec::new() });
+            micro_batches.push(MicroBatch { index: micro_batches.len() as u32, ..MicroBatch::default() });
             room = MICRO_BATCH_TOKENS.max(sample.ids.len());
         }
         room -= sample.ids.len();
@@ -204,7 +204,7 @@ fn shard(step: u64, batch: &[Sample]) -> StepShard {
 
 fn sequence(number: usize, sample: &Sample) -> Sequence {
     let loss = TokenRange { start: sample.prompt_len as u32, end: sample.ids.len() as u32 };
-    Sequence { sample: number as u64, token_ids: sample.ids.clone(), loss: vec![loss] }
+    Sequence { sample: number as u64, token_ids: sample.ids.clone(), loss: vec![loss], weights: Vec::new() }
 }
 
 /// Differences of the first batch's logits, if the golden files contain them.

@@ -75,8 +75,7 @@ impl Planned {
         let path = directory.join(ADAPTER_CONFIG);
         fs::write(&path, config.to_json()).with_context(|| path.display().to_string())?;
 
-        let rank = f64::from(lora.rank);
-        let scaling = lora.alpha / if lora.rslora { rank.sqrt() } else { rank };
+        let scaling = lora.scaling();
         let lora = v1::Lora { rank: lora.rank, alpha: lora.alpha, scaling, dropout: lora.dropout, target_modules };
         let layout = LoraLayout::new(self.model.architecture(), &lora)?;
         write_tensors(&layout, &layout.initial_parameters(self.run.run.seed), &directory.join(ADAPTER_MODEL))

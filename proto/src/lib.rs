@@ -15,12 +15,16 @@ pub mod json;
 mod secret;
 pub mod security;
 mod sequence;
+mod stream;
 
 pub use blocking::Blocking;
 pub use counted::counted;
 pub use error::{Coded, ErrorCode, Failure, exit};
 pub use secret::CommunicatorSecret;
 pub use sequence::common_prefix;
+
+/// Name of the downloaded file with the adapter that training starts from: its parameters as little-endian f32.
+pub const INITIAL_ADAPTER: &str = "initial_adapter.f32";
 
 // The full names of all methods as in request paths: `/ballast.v1.Membership/Join`.
 include!("generated/methods.rs");

@@ -34,7 +34,7 @@ mod tests {
 
     fn sequence(ids: &[u32], loss: &[(u32, u32)]) -> Sequence {
         let loss = loss.iter().map(|&(start, end)| TokenRange { start, end }).collect();
-        Sequence { sample: 0, token_ids: ids.to_vec(), loss }
+        Sequence { sample: 0, token_ids: ids.to_vec(), loss, weights: Vec::new() }
     }
 
     #[test]

@@ -1,7 +1,7 @@
 //! The settings that influence the adapter's bits. Runs with the same settings, base model and data train the same
 //! adapter.
 
-use crate::{Lora, Model, Objective, Reduction, Run, RunFile, Train};
+use crate::{Avoid, AvoidLoss, Dpo, Lora, Model, Objective, Reduction, Run, RunFile, Safety, Train};
 use serde_json::{Map, Value};
 
 /// Sections and keys without influence on results: locations, workers and output.
@@ -21,14 +21,17 @@ impl RunFile {
             run: Run { seed, name: _, dir: _ },
             // Covered by the hash of the model's files.
             model: Model { dtype, source: _, revision: _ },
-            lora: Lora { rank, alpha, rslora, dropout, target_modules: _ },
+            // `from` is covered by the hash of that adapter.
+            lora: Lora { rank, alpha, rslora, dropout, target_modules: _, from: _ },
             // Covered by the hash of the prepared samples.
             data: _,
             lookahead: _,
             train,
+            dpo,
+            avoid,
+            safety,
             // Without influence on training.
             eval: _,
-            safety: _,
             cluster: _,
             security: _,
             checkpoint: _,
@@ -57,6 +60,7 @@ impl RunFile {
             on_nonfinite: _,
             max_skipped: _,
             objective,
+            ema,
             // Chooses among the steps.
             keep: _,
         } = train;
@@ -65,9 +69,7 @@ impl RunFile {
             Reduction::FastBf16 => "fastbf16",
             other => other.word(),
         };
-        // Earlier releases had only one.
-        let objective = (*objective != Objective::Sft).then(|| ("train.objective", objective.word().to_owned()));
-        let settings = vec![
+        let mut settings = vec![
             ("run.seed", seed.to_string()),
             ("model.dtype", dtype.word().to_owned()),
             ("lora.rank", rank.to_string()),
@@ -87,7 +89,62 @@ impl RunFile {
             ("train.clip_norm", clip_norm.to_string()),
             ("train.reduction", reduction.to_owned()),
         ];
-        settings.into_iter().chain(objective).collect()
+        if *objective != Objective::Sft {
+            settings.push(("train.objective", objective.word().to_owned()));
+        }
+        if *objective == Objective::Dpo {
+            settings.extend(dpo.identity());
+        }
+        if avoid.loss != AvoidLoss::Off {
+            settings.extend(avoid.identity());
+        }
+        if safety.replays() {
+            settings.extend(safety.identity());
+        }
+        // The average is part of the training state.
+        settings.extend(ema.map(|decay| ("train.ema", decay.to_string())));
+        settings
+    }
+}
+
+impl Dpo {
+    fn identity(&self) -> [(&'static str, String); 2] {
+        let Self { beta, gamma: _ } = self;
+        [("dpo.beta", beta.to_string()), ("dpo.gamma", self.gamma().to_string())]
+    }
+}
+
+impl Avoid {
+    fn identity(&self) -> impl Iterator<Item = (&'static str, String)> {
+        let Self { loss, weight: _, share } = self;
+        let always = [("avoid.loss", loss.word().to_owned()), ("avoid.weight", self.weight().to_string())];
+        always.into_iter().chain(share.map(|share| ("avoid.share", share.to_string())))
+    }
+}
+
+impl Safety {
+    fn identity(&self) -> [(&'static str, String); 4] {
+        let Self {
+            // These only measure.
+            prompts: _,
+            benign: _,
+            answers: _,
+            every: _,
+            floor: _,
+            // Covered by the hash of the replayed answers.
+            replay: _,
+            replay_benign: _,
+            replay_share,
+            replay_tokens,
+            anchor,
+            anchor_loss,
+        } = self;
+        [
+            ("safety.replay_share", replay_share.to_string()),
+            ("safety.replay_tokens", replay_tokens.to_string()),
+            ("safety.anchor", anchor.to_string()),
+            ("safety.anchor_loss", anchor_loss.word().to_owned()),
+        ]
     }
 }
 
@@ -130,7 +187,7 @@ mod tests {
             settings.keys().filter_map(|name| name.split('.').next()).collect();
         assert_eq!(
             sections.into_iter().collect::<Vec<_>>(),
-            ["data", "eval", "lookahead", "lora", "model", "run", "safety", "train"]
+            ["avoid", "data", "dpo", "eval", "lookahead", "lora", "model", "run", "safety", "train"]
         );
         assert!(settings.contains_key("run.seed") && !settings.contains_key("run.dir"));
     }

@@ -16,13 +16,13 @@ impl Key {
     /// Its section.
     #[must_use]
     pub fn section(&self) -> &'static str {
-        self.name.split_once('.').map_or(self.name, |(section, _)| section)
+        self.name.rsplit_once('.').map_or(self.name, |(section, _)| section)
     }
 
     /// Its name within the section.
     #[must_use]
     pub fn word(&self) -> &'static str {
-        self.name.split_once('.').map_or(self.name, |(_, word)| word)
+        self.name.rsplit_once('.').map_or(self.name, |(_, word)| word)
     }
 }
 
@@ -46,6 +46,7 @@ pub const KEYS: &[Key] = &[
     key("lora.rslora", Boolean),
     key("lora.dropout", Fraction),
     key("lora.target_modules", Words { all: TargetModules::ALL_LINEAR, known: TargetModules::KNOWN }),
+    key("lora.from", Path),
     key("data.train", ManyRows),
     key("data.format", Word(RowFormat::WORDS)),
     key("data.prompt_field", Text),
@@ -85,7 +86,13 @@ pub const KEYS: &[Key] = &[
     key("train.on_nonfinite", Word(OnNonFinite::WORDS)),
     key("train.max_skipped", Integer(1, 1_000_000)),
     key("train.objective", Word(Objective::WORDS)),
+    key("train.ema", Fraction),
     key("train.keep", Word(Keep::WORDS)),
+    key("dpo.beta", Positive(100.0)),
+    key("dpo.gamma", NotNegative(100.0)),
+    key("avoid.loss", Word(AvoidLoss::WORDS)),
+    key("avoid.weight", NotNegative(1000.0)),
+    key("avoid.share", Positive(16.0)),
     key("eval.heldout", Rows),
     key("eval.heldout_limit", Integer(1, i64::MAX)),
     key("eval.kl_positions", Integer(0, 1024)),
@@ -94,11 +101,19 @@ pub const KEYS: &[Key] = &[
     key("eval.max_new_tokens", Integer(0, 65_536)),
     key("eval.every", Integer(0, i64::MAX)),
     key("eval.patience", Integer(1, 1_000_000)),
+    key("eval.judge.url", Judge),
+    key("eval.judge.model", Text),
     key("safety.prompts", Path),
     key("safety.benign", Path),
     key("safety.answers", Integer(0, 1_000_000)),
     key("safety.every", Integer(1, i64::MAX)),
     key("safety.floor", Between(-20.0, 20.0)),
+    key("safety.replay", Path),
+    key("safety.replay_benign", Path),
+    key("safety.replay_share", Positive(16.0)),
+    key("safety.replay_tokens", Integer(1, 65_536)),
+    key("safety.anchor", NotNegative(1000.0)),
+    key("safety.anchor_loss", Word(AnchorLoss::WORDS)),
     key("cluster.workers", Integer(1, 4096)),
     key("cluster.min_workers", Integer(1, 4096)),
     key("cluster.gather_ms", Integer(0, DAY_MS)),
@@ -137,6 +152,11 @@ pub(super) fn find(name: &str) -> Option<&'static Key> {
     KEYS.iter().find(|key| key.name == name)
 }
 
+/// The value with this dotted name in a document.
+pub(super) fn value_in<'a>(document: &'a toml::Value, name: &str) -> Option<&'a toml::Value> {
+    name.split('.').try_fold(document, |table, part| table.get(part))
+}
+
 /// Names of all sections, in order.
 pub(super) fn sections() -> Vec<&'static str> {
     let mut sections: Vec<_> = KEYS.iter().map(Key::section).collect();
@@ -161,7 +181,8 @@ pub(super) fn hint(name: &str) -> String {
     {
         return format!("did you mean `{}`?", key.name);
     }
-    let section = name.split('.').next().unwrap_or(name);
+    let inner = sections().into_iter().find(|section| section.contains('.') && name.starts_with(section));
+    let section = inner.or_else(|| name.split('.').next()).unwrap_or(name);
     let names: Vec<_> = KEYS.iter().filter(|key| key.section() == section).map(Key::word).collect();
     if names.is_empty() {
         let sections = sections();
@@ -181,11 +202,15 @@ mod tests {
     use serde_json::{Value, json};
 
     fn default_keys() -> Vec<(String, Value)> {
+        fn keys((name, value): (String, Value)) -> Vec<(String, Value)> {
+            match value {
+                Value::Object(values) if !values.is_empty() => {
+                    values.into_iter().flat_map(|(key, value)| keys((format!("{name}.{key}"), value))).collect()
+                }
+                value => vec![(name, value)],
+            }
+        }
         let Value::Object(sections) = serde_json::to_value(RunFile::default()).unwrap() else { unreachable!() };
-        let keys = |(section, values): (String, Value)| -> Vec<(String, Value)> {
-            let Value::Object(values) = values else { unreachable!() };
-            values.into_iter().map(|(key, value)| (format!("{section}.{key}"), value)).collect()
-        };
         sections.into_iter().flat_map(keys).collect()
     }
 
@@ -229,7 +254,7 @@ mod tests {
         assert_eq!(hint("trian.epochs"), "did you mean `train.epochs`?");
         assert_eq!(hint("train.rank"), "did you mean `lora.rank`?");
         assert_eq!(hint("epochs"), "did you mean `train.epochs`?");
-        assert_eq!(hint("lora.bogus"), "the keys of [lora] are rank, alpha, rslora, dropout, target_modules");
+        assert_eq!(hint("lora.bogus"), "the keys of [lora] are rank, alpha, rslora, dropout, target_modules, from");
         assert!(hint("zzzzzzzz.y").starts_with("the sections are run, model, lora,"));
         assert_eq!(hint("loar"), "did you mean the section [lora]?");
     }

@@ -43,6 +43,8 @@ pub enum Kind {
     Address,
     /// Empty, or the URL of a store for checkpoints.
     Store,
+    /// The URL of an endpoint, or a model.
+    Judge,
     /// One of these words.
     Word(&'static [&'static str]),
     /// A list of known words, or one word that stands for all of them.
@@ -95,6 +97,7 @@ impl Kind {
             Self::Variables => "a table of variables, such as `{ enable_thinking = false }`".into(),
             Self::Address => "an IP address or `localhost`, a colon and a port, such as `127.0.0.1:7070`".into(),
             Self::Store => format!("nothing, or a URL: {}", quoted(STORES)),
+            Self::Judge => "the URL of an endpoint, a directory, a GGUF file, or `hf:org/name`".into(),
             Self::Word([word]) => format!("`{word}`"),
             Self::Word(words) => format!("one of {}", quoted(words)),
             Self::Words { all, known } => format!("`{all}`, or a list of different names out of {}", quoted(known)),
@@ -155,6 +158,7 @@ impl Kind {
             (Self::Variables, Value::Table(variables)) => variables.keys().try_for_each(|name| check_variable(name))?,
             (Self::Address, Value::String(text)) => check_address(text)?,
             (Self::Store, Value::String(text)) => check_store(text)?,
+            (Self::Judge, Value::String(text)) => check_judge(text)?,
             (Self::Word(words), Value::String(text)) => check_word(words, text)?,
             (Self::Words { all, .. }, Value::String(text)) => check_word(&[all], text)?,
             _ => return Err(wrong_type()),
@@ -164,7 +168,11 @@ impl Kind {
 
     /// The text of a refused value without credentials, for messages and logs.
     pub(super) fn without_credentials(&self, shown: String) -> String {
-        if matches!(self, Self::Store) && shown.contains(['@', '?']) { "\"(not shown)\"".into() } else { shown }
+        if matches!(self, Self::Store | Self::Judge) && shown.contains(['@', '?']) {
+            "\"(not shown)\"".into()
+        } else {
+            shown
+        }
     }
 
     fn check_number(&self, number: f64) -> Result<(), Refusal> {
@@ -335,4 +343,12 @@ fn check_store(text: &str) -> Result<(), Refusal> {
         ("s3" | "gs" | "az", _) => Ok(()),
         _ => refuse(format!("begins with `{scheme}://`, which is not known")),
     }
+}
+
+/// As with stores, credentials belong into the environment.
+fn check_judge(text: &str) -> Result<(), Refusal> {
+    if text.contains("://") && text.contains('@') {
+        return refuse("holds '@'; the key comes from the environment variable BALLAST_JUDGE_KEY");
+    }
+    check_path(text)
 }

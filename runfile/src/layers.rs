@@ -4,6 +4,7 @@ use super::error::ConfigError;
 use super::keys::{self, Key};
 use super::kind::{Refusal, type_of};
 use crate::text_file;
+use std::collections::VecDeque;
 use std::fmt;
 use std::path::Path;
 use toml::Value;
@@ -89,20 +90,17 @@ pub(super) fn from_file(path: &Path, text: &str) -> Result<Vec<Setting>, ConfigE
     let name = path.file_name().unwrap_or(path.as_os_str()).to_string_lossy().into_owned();
     let at = |start: usize| Origin::File { name: name.clone(), line: position(text, start).0 };
     let mut entries = Vec::new();
-    for (section, value) in document.get_ref() {
-        let start = section.span().start;
-        let section = section.get_ref().as_ref();
-        let DeValue::Table(table) = value.get_ref() else {
-            return Err(not_a_section(section, value.get_ref(), at(start)));
+    let mut sections: VecDeque<_> = entries_of(document.get_ref(), "").into();
+    while let Some((start, section, value)) = sections.pop_front() {
+        let DeValue::Table(table) = value else {
+            return Err(not_a_section(&section, value, at(start)));
         };
-        if table.is_empty() && !keys::sections().contains(&section) {
-            return Err(unknown(section, at(start)));
+        if table.is_empty() && !is_section(&section) {
+            return Err(unknown(&section, at(start)));
         }
-        entries.extend(
-            table
-                .iter()
-                .map(|(key, value)| (key.span().start, format!("{section}.{}", key.get_ref()), value.get_ref())),
-        );
+        for entry in entries_of(table, &format!("{section}.")) {
+            if is_section(&entry.1) { sections.push_back(entry) } else { entries.push(entry) }
+        }
     }
     // Report the first error in the file, not in alphabetical order.
     entries.sort_by_key(|(start, ..)| *start);
@@ -114,6 +112,15 @@ pub(super) fn from_file(path: &Path, text: &str) -> Result<Vec<Setting>, ConfigE
         }
     });
     settings.collect()
+}
+
+/// Position, name and value of each entry of a table.
+fn entries_of<'a>(table: &'a DeTable<'a>, prefix: &str) -> Vec<(usize, String, &'a DeValue<'a>)> {
+    table.iter().map(|(key, value)| (key.span().start, format!("{prefix}{}", key.get_ref()), value.get_ref())).collect()
+}
+
+fn is_section(name: &str) -> bool {
+    keys::sections().contains(&name)
 }
 
 /// Parses environment variables: `BALLAST__TRAIN__EPOCHS` sets `train.epochs`.

@@ -5,6 +5,7 @@ use super::error::ConfigError;
 use super::kind::Kind;
 use super::layers::{self, Origin, Setting};
 use super::sections::RunFile;
+use super::words::{LookAheadMode, Objective};
 use super::{keys, rules};
 use config::{Config, Map, Source, ValueKind};
 use std::collections::BTreeMap;
@@ -64,6 +65,9 @@ pub(super) fn resolve(path: &Path, layers: [Vec<Setting>; 3]) -> Result<Resolved
     })?;
     name_run(&mut run, path)?;
     locate_model(&mut run);
+    if run.train.objective == Objective::Dpo && origins.get("lookahead.mode") == Some(&Origin::Default) {
+        run.lookahead.mode = LookAheadMode::Off;
+    }
     let resolved = Resolved { run, origins, path: path.to_owned() };
     rules::check(&resolved)?;
     Ok(resolved)
@@ -141,6 +145,7 @@ fn resolve_paths(setting: &mut Setting, directory: &Path) {
         (Kind::Path, Value::String(text)) => join(text),
         (Kind::Model, Value::String(text)) if !text.starts_with("hf:") => join(text),
         (Kind::Rows | Kind::ManyRows, Value::String(text)) if !is_on_hub(text, directory) => join(text),
+        (Kind::Judge, Value::String(text)) if !text.starts_with("hf:") && !text.contains("://") => join(text),
         // A built-in template is a plain word; anything with `/` or `.` is a path.
         (Kind::Template, Value::String(text)) if text.contains(['/', '.']) => join(text),
         (Kind::ManyRows, Value::Array(items)) => {

@@ -3,7 +3,13 @@
 
 use std::collections::BTreeMap;
 
-const SECTIONS: &str = include_str!("sections.rs");
+const SECTIONS: &str = concat!(
+    include_str!("sections.rs"),
+    include_str!("sections/cluster.rs"),
+    include_str!("sections/evaluation.rs"),
+    include_str!("sections/inputs.rs"),
+    include_str!("sections/training.rs")
+);
 
 /// Doc comments by the name of a section (`train`) or key (`train.epochs`).
 ///
@@ -20,7 +26,7 @@ pub fn meanings() -> BTreeMap<String, String> {
             let name = comment.strip_prefix("`[").and_then(|rest| rest.strip_suffix("]`"));
             section = name.map(|name| format!("{name}.")).unwrap_or_default();
             comment.clear();
-        } else if let Some((field, _)) = line.strip_prefix("pub ").and_then(|field| field.split_once(':')) {
+        } else if let Some((field, _)) = line.strip_prefix("pub ").and_then(|field| field.split_once(": ")) {
             meanings.insert(format!("{section}{field}"), std::mem::take(&mut comment));
         } else if !line.starts_with("#[") {
             comment.clear();

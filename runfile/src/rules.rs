@@ -1,11 +1,11 @@
 //! Rules between several values: contradictions, and the order of the timeouts.
 
 use super::error::{ConfigError, Contradiction, Side};
-use super::kind;
 use super::layers::shown;
 use super::load::Resolved;
 use super::sections::{Cluster, Eval, RunFile, Security};
-use super::words::{Dtype, Isa, Keep, LookAheadMode, PreviewLevel, RowFormat, Turns};
+use super::words::{AvoidLoss, Dtype, Isa, Keep, LookAheadMode, Objective, PreviewLevel, RowFormat, Turns};
+use super::{keys, kind};
 use ballast_proto::counted;
 use std::net::SocketAddr;
 
@@ -18,6 +18,8 @@ pub(super) fn check(resolved: &Resolved) -> Result<(), ConfigError> {
         schedule(run),
         evaluation(&run.eval),
         measurements(run),
+        preferences(run),
+        without_effect(run),
         model(run),
         instructions(run),
         enough_workers(&run.cluster),
@@ -95,10 +97,7 @@ impl Broken {
 
 /// The value of a key as TOML; `nothing` when it is not set.
 pub(super) fn value_of(run: &RunFile, key: &str) -> String {
-    let value = toml::Value::try_from(run).ok().and_then(|document| {
-        let (section, key) = key.split_once('.')?;
-        document.get(section)?.get(key).map(shown)
-    });
+    let value = toml::Value::try_from(run).ok().and_then(|document| keys::value_in(&document, key).map(shown));
     value.unwrap_or_else(|| "nothing".into())
 }
 
@@ -205,6 +204,38 @@ fn measurements(run: &RunFile) -> Option<Broken> {
         return Broken::new("safety.floor", "safety.prompts", "there are no prompts that the model should refuse");
     }
     None
+}
+
+fn preferences(run: &RunFile) -> Option<Broken> {
+    if run.train.objective != Objective::Dpo {
+        return None;
+    }
+    if run.lookahead.mode != LookAheadMode::Off {
+        return Broken::new("lookahead.mode", "train.objective", "compared answers get no preview: set it to \"off\"");
+    }
+    if run.avoid.loss != AvoidLoss::Off {
+        return Broken::new("avoid.loss", "train.objective", "both train on the rejected answers: choose one");
+    }
+    None
+}
+
+/// Refuses settings of a method that is not switched on: the user expects its protection.
+fn without_effect(run: &RunFile) -> Option<Broken> {
+    let replay = ["safety.replay_share", "safety.replay_tokens", "safety.anchor", "safety.anchor_loss"];
+    let asks = run.safety.prompts.is_some() || run.safety.benign.is_some();
+    let methods: [(&[&'static str], _, _, _); 6] = [
+        (&["dpo.beta", "dpo.gamma"], "train.objective", run.train.objective == Objective::Dpo, "only \"dpo\" uses it"),
+        (&["avoid.weight", "avoid.share"], "avoid.loss", run.avoid.loss != AvoidLoss::Off, "no answers are avoided"),
+        (&replay, "safety.replay", run.safety.replays(), "there are no prompts to replay"),
+        (&["eval.judge.model"], "eval.judge.url", run.eval.judge.url.is_some(), "there is no endpoint to ask"),
+        (&["eval.judge.url"], "safety.prompts", asks, "there are no answers to judge"),
+        (&["eval.judge.url"], "safety.answers", run.safety.answers > 0, "there are no answers to judge"),
+    ];
+    let default = RunFile::default();
+    methods.into_iter().filter(|(_, _, is_on, _)| !is_on).find_map(|(keys, switch, _, why)| {
+        let changed = keys.iter().find(|key| value_of(run, key) != value_of(&default, key))?;
+        Broken::new(changed, switch, why)
+    })
 }
 
 fn model(run: &RunFile) -> Option<Broken> {

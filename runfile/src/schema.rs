@@ -15,13 +15,12 @@ use std::collections::BTreeMap;
 #[must_use]
 pub fn schema() -> Value {
     let meanings = meanings();
-    let sections = keys::sections().into_iter().map(|name| (name.to_owned(), section(name, &meanings)));
     json!({
         "$schema": "https://json-schema.org/draft/2020-12/schema",
         "title": "Run file of Ballast",
         "description": "What `ballast train` and `ballast coordinator` read about a run (TOML).",
         "type": "object",
-        "properties": sections.collect::<Map<_, _>>(),
+        "properties": sections_in("", &meanings),
         "additionalProperties": false,
     })
 }
@@ -42,12 +41,22 @@ impl Key {
     }
 }
 
+/// The sections directly within `parent`, which is empty for the run file itself.
+fn sections_in(parent: &str, meanings: &BTreeMap<String, String>) -> Map<String, Value> {
+    let within = |name: &str| {
+        let (outer, word) = name.rsplit_once('.').unwrap_or(("", name));
+        (outer == parent).then(|| (word.to_owned(), section(name, meanings)))
+    };
+    keys::sections().into_iter().filter_map(within).collect()
+}
+
 fn section(name: &str, meanings: &BTreeMap<String, String>) -> Value {
     let keys = KEYS.iter().filter(|key| key.section() == name);
+    let keys = keys.map(|key| (key.word().to_owned(), property(key, meanings)));
     json!({
         "description": meanings.get(name),
         "type": "object",
-        "properties": keys.map(|key| (key.word().to_owned(), property(key, meanings))).collect::<Map<_, _>>(),
+        "properties": keys.chain(sections_in(name, meanings)).collect::<Map<_, _>>(),
         "additionalProperties": false,
     })
 }
@@ -84,6 +93,7 @@ impl Kind {
             Self::Variables => json!({ "type": "object", "propertyNames": { "pattern": "^[A-Za-z_][0-9A-Za-z_]*$" } }),
             Self::Address => string(ADDRESS),
             Self::Store => string(STORE),
+            Self::Judge => json!({ "type": "string", "pattern": PATH, "not": { "pattern": "://.*@" } }),
             Self::Word(words) => json!({ "type": "string", "enum": words }),
             Self::Words { all, known } => {
                 json!({ "anyOf": [{ "type": "string", "const": all }, list(json!({ "type": "string", "enum": known }))] })
@@ -159,7 +169,7 @@ mod tests {
         let schema = schema();
         let mut left: usize = schema["properties"].as_object().unwrap().values().map(keys_of).sum();
         for key in KEYS {
-            let property = &schema["properties"][key.section()]["properties"][key.word()];
+            let property = key.name.split('.').fold(&schema, |section, part| &section["properties"][part]);
             assert!(
                 property["description"].as_str().is_some_and(|text| text.ends_with('.')),
                 "{} {property}",
@@ -183,7 +193,7 @@ mod tests {
     }
 
     fn keys_of(section: &Value) -> usize {
-        section["properties"].as_object().unwrap().len()
+        section["properties"].as_object().map_or(1, |keys| keys.values().map(keys_of).sum())
     }
 
     #[test]
@@ -230,8 +240,8 @@ mod tests {
             let mut refused = 0;
             for value in VALUES.split("; ") {
                 let text = format!("[{}]\n{} = {value}", key.section(), key.word());
-                let document: toml::Table = text.parse().unwrap();
-                let accepted = key.kind.check(&document[key.section()][key.word()]).is_ok();
+                let document = toml::Value::Table(text.parse().unwrap());
+                let accepted = key.kind.check(keys::value_in(&document, key.name).unwrap()).is_ok();
                 let valid = validator.check(&text);
                 assert_eq!(accepted, valid.is_ok(), "{text}: {valid:?}");
                 refused += usize::from(!accepted);

@@ -1,6 +1,6 @@
 //! Prints the resolved run file as TOML with the origin of each value.
 
-use super::keys::{KEYS, Key};
+use super::keys::{KEYS, Key, value_in};
 use super::layers::Origin;
 use super::load::Resolved;
 use std::fmt::Write;
@@ -27,7 +27,7 @@ impl Resolved {
 
     fn line(&self, key: &Key, document: &Value) -> String {
         let name = key.word();
-        let value = document.get(key.section()).and_then(|section| section.get(name));
+        let value = value_in(document, key.name);
         let comment = match (self.origin(key.name), key.name) {
             (Origin::Default, "run.name") => "default: the run file's name".to_owned(),
             (Origin::Default, "run.dir") => "default: runs/<run.name>".to_owned(),

@@ -55,6 +55,32 @@ fn later_layers_win_and_origins_are_kept() {
 }
 
 #[test]
+fn a_section_within_a_section_can_be_written_in_every_way() {
+    let prompts = "[safety]\nprompts = 'p'\n";
+    for judge in
+        ["[eval.judge]\nurl = 'http://j'", "[eval]\njudge.url = 'http://j'", "[eval]\njudge = { url = 'http://j' }"]
+    {
+        let resolved = with(&format!("{prompts}{judge}")).unwrap();
+        assert_eq!(resolved.run.eval.judge.url.as_deref(), Some("http://j"));
+        assert!(resolved.to_toml().contains("[eval.judge]\nurl = \"http://j\""));
+    }
+    assert!(with("[eval]\njudge = 'http://j'").unwrap_err().to_string().contains("written [eval.judge]"));
+    assert!(!set("eval.judge.url", "http://me:secret@j").unwrap_err().to_string().contains("secret"));
+}
+
+#[test]
+fn settings_of_a_method_that_is_off_are_refused() {
+    for (key, switch) in
+        [("dpo.beta", "train.objective"), ("avoid.weight", "avoid.loss"), ("safety.anchor", "safety.replay")]
+    {
+        let error = set(key, "2").unwrap_err().to_string();
+        assert!(error.contains(key) && error.contains(switch), "{error}");
+    }
+    assert_eq!(set("train.objective", "dpo").unwrap().run.lookahead.mode, LookAheadMode::Off);
+    with("[train]\nobjective = 'dpo'\n[lookahead]\nmode = 'virtual'").unwrap_err();
+}
+
+#[test]
 fn defaults_fill_what_is_not_set() {
     let resolved = with("").unwrap();
     let mut run = resolved.run;
@@ -127,12 +153,12 @@ fn each_refusal_names_key_value_origin_and_what_is_allowed() {
         (with("[trian]"), "B1002: unknown key `trian` (demo.toml, line 1); did you mean the section [train]?".into()),
         (with("epochs = 1"), "B1002: unknown key `epochs` (demo.toml, line 1); did you mean `train.epochs`?".into()),
         (set("train.lr", "1e-4"), "B1002: unknown key `train.lr` (--set); did you mean `train.learning_rate`?".into()),
-        (set("", "1"), "B1002: unknown key `` (--set); the sections are run, model, lora, data, lookahead, train, eval, \
+        (set("", "1"), "B1002: unknown key `` (--set); the sections are run, model, lora, data, lookahead, train, dpo, avoid, eval, eval.judge, \
             safety, cluster, security, checkpoint, observe".into()),
         (load_text(SMALLEST, &[], &[("BALLAST__TRAIN", "1")]), "B1002: unknown key `train` (environment variable \
             BALLAST__TRAIN); the keys of [train] are epochs, max_steps, global_batch, micro_batch_tokens, \
             activation_checkpointing, learning_rate, schedule, warmup_steps, weight_decay, beta1, beta2, epsilon, \
-            clip_norm, isa, reduction, on_nonfinite, max_skipped, objective, keep".into()),
+            clip_norm, isa, reduction, on_nonfinite, max_skipped, objective, ema, keep".into()),
         (with("train = 3"), "B1003: `train` = 3 (demo.toml, line 1) is an integer; allowed: a section, written [train]"
             .into()),
         (set("train.epochs", "abc"), format!("B1003: `train.epochs` = \"abc\" (--set) is a string; allowed: {int}")),

@@ -138,6 +138,38 @@ words! {
         Sft = "sft",
         /// The same, with a smaller gradient where the model is ahead of the base model (2406.05946).
         ConstrainedSft = "constrained-sft",
+        /// Direct preference optimization (2305.18290).
+        Dpo = "dpo",
+    }
+}
+
+words! {
+    /// How the model is moved away from unwanted answers.
+    pub enum AvoidLoss {
+        /// Not at all: such rows are refused.
+        #[default]
+        Off = "off",
+        /// A lower bound of the earth mover's distance between predicted and unwanted tokens is maximized (2412.06843).
+        Emd = "emd",
+        /// The distance itself.
+        EmdExact = "emd-exact",
+        /// Its upper bound, which equals the distance when each position has one unwanted token.
+        EmdUpper = "emd-upper",
+        /// `-log(1 - p)` of each token (1908.04319).
+        Unlikelihood = "unlikelihood",
+        /// The negative cross-entropy (2407.10264).
+        Unlearning = "unlearning",
+    }
+}
+
+words! {
+    /// How the logits of replayed answers are compared with those of the base model.
+    pub enum AnchorLoss {
+        /// Mean squared error.
+        #[default]
+        Mse = "mse",
+        /// KL(base || tuned).
+        Kl = "kl",
     }
 }
 

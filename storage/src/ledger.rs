@@ -30,7 +30,7 @@ pub use measured::Measured;
 pub use provenance::Provenance;
 pub use samples::SampleSet;
 pub use skipped::Skipped;
-pub use verify::{Verified, verify};
+pub use verify::{StreamProof, Verified, verify};
 
 use serde::{Deserialize, Serialize};
 
@@ -120,7 +120,7 @@ pub struct StepRecord {
     pub samples: SampleSet,
     /// Mean loss over the global batch; in a skipped step, over the micro-batches with a finite loss.
     pub loss: f64,
-    /// Number of tokens in the mean.
+    /// Number of tokens in the means of all streams.
     pub loss_tokens: u64,
     /// Number of tokens in the step.
     pub tokens: u64,
@@ -135,6 +135,22 @@ pub struct StepRecord {
     /// Values that were measured with the step.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub measured: Vec<Measured>,
+    /// What the step trained of other streams than the task.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub streams: Vec<StreamRecord>,
+}
+
+/// The samples of one stream in a step.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StreamRecord {
+    /// Name of the stream.
+    pub stream: String,
+    /// Its own epoch, counted from 0.
+    pub epoch: u64,
+    /// Indices into the stream.
+    pub samples: SampleSet,
+    /// Number of samples in the whole stream.
+    pub of: u64,
 }
 
 impl StepRecord {

@@ -12,6 +12,7 @@ pub mod evaluate;
 pub mod exact;
 pub mod generate;
 pub mod inference;
+pub mod initial;
 pub mod lora;
 pub mod machine;
 mod measure;

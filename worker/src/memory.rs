@@ -8,10 +8,11 @@ mod micro_batch_size;
 
 use crate::WorkerError;
 use crate::device::Device;
+use crate::initial::Reference;
 use crate::lora::{Adapter, DropoutKey, LoraLayout};
-use crate::micro_batch::{BetweenPasses, ForwardBackward};
+use crate::micro_batch::{BetweenPasses, ForwardBackward, Work};
 use crate::model::{Decoder, Keep};
-use crate::objective::Objective;
+use crate::objective::Objectives;
 use crate::progress::Progress;
 use crate::state::TrainingState;
 use crate::sums::StepSums;
@@ -92,10 +93,10 @@ pub(crate) fn estimate_run<F: Footprint>(
     let keep = if run.activation_checkpointing { Keep::Inputs } else { Keep::Everything };
     let other_memory = footprint.other_memory(run.workers > 1 && run.collective() != Collective::Tcp);
     let size = MicroBatchSize::new(largest, shares_prefixes, keep);
-    Ok(MemoryEstimate { other_memory, ..estimate(footprint, architecture, stored, &layout, size)? })
+    Ok(MemoryEstimate { other_memory, ..estimate(footprint, architecture, stored, &layout, size, run)? })
 }
 
-/// Estimates training of this adapter for a backend with these buffer sizes.
+/// Estimates training of this adapter, with the objectives of `run`, for a backend with these buffer sizes.
 ///
 /// # Errors
 /// [`WorkerError::Kernel`] when the sizes exceed the address space.
@@ -105,6 +106,7 @@ pub fn estimate<F: Footprint>(
     stored: StoredWeights,
     layout: &LoraLayout,
     micro_batch: MicroBatchSize,
+    run: &RunSpec,
 ) -> Result<MemoryEstimate, WorkerError> {
     let storage = if stored.bf16 { Storage::Bf16 } else { Storage::F32 };
     let files = if footprint.own_weight(storage) == 0 { stored.bytes } else { 0 };
@@ -117,7 +119,8 @@ pub fn estimate<F: Footprint>(
     let decoder = Decoder::from_weights(&backend, architecture, &zeros)?;
     let weights = backend.extent().in_use - workspace;
     let (parameters, tensors) = (layout.parameters(), layout.tensors().len());
-    let state = TrainingState::fresh(&*backend, layout, 0)?;
+    let state = TrainingState::fresh(&*backend, layout, 0, run.ema)?;
+    let _reference = Reference::allocate(&*backend, layout, run)?;
     // Exact sums take at least as much memory as fast ones.
     let _sums = StepSums::new(&*backend, Reduction::Exact, layout)?;
     let mut gradient = backend.reals(parameters)?;
@@ -130,10 +133,13 @@ pub fn estimate<F: Footprint>(
     let prefix_gradients = micro_batch.prefix_gradients(backend.footprint(), architecture);
     let mut probe = MemoryProbe { kept: 0, prefix_gradients, held: None };
     let (keep, progress) = (micro_batch.keep, &progress);
-    // Others need no more memory.
-    let objective = Objective::Sft;
-    let passes = ForwardBackward { decoder: &decoder, adapter: &adapter, keep, progress, objective };
-    passes.run(&packed, &mut gradient, &mut |_, _| Ok(()), &mut probe)?;
+    let passes = ForwardBackward { decoder: &decoder, adapter: &adapter, reference: None, keep, progress };
+    for mut objective in Objectives::new(run)?.into_each() {
+        // Without sequences, no reference is computed for single samples. That takes less memory than the pass of the trained model.
+        let work = Work { sequences: &[], packed: &packed, objective: &mut *objective, factor: 1.0 };
+        passes.run(work, &mut gradient, &mut |_, _| Ok(()), &mut probe)?;
+        probe.held = None;
+    }
     let kept = probe.kept - resident;
     let extent = backend.extent();
     let activations = extent.peak - resident;
@@ -146,7 +152,7 @@ pub fn estimate<F: Footprint>(
         transient: activations - kept,
         gaps: extent.slab.saturating_sub(activations) + extent.slab / MARGIN,
         other_memory,
-        copies: COPIES * MOMENTS_AND_PARAMETERS * parameters * size_of::<f32>(),
+        copies: COPIES * (MOMENTS_AND_PARAMETERS + usize::from(run.ema.is_some())) * parameters * size_of::<f32>(),
         program: PROGRAM,
         micro_batch,
         narrower,
@@ -165,7 +171,7 @@ struct MemoryProbe {
 
 impl<F: Footprint> BetweenPasses<DryRun<F>> for MemoryProbe {
     fn after_forward(&mut self, backend: &DryRun<F>) {
-        self.kept = backend.extent().in_use;
+        self.kept = self.kept.max(backend.extent().in_use);
     }
 
     fn before_backward(

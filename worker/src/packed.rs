@@ -4,11 +4,12 @@ use ballast_basemodel::Architecture;
 use ballast_kernels::PackedLayout;
 use ballast_proto::common_prefix;
 use ballast_proto::v1::Sequence;
+use std::iter::repeat;
 
 /// Packed sequences with the rows that are scored.
 ///
 /// The hidden state at `t - 1` is scored if the token at `t` bears loss. So the first token of a sequence is never scored.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Packed {
     pub(crate) ids: Vec<u32>,
     pub(crate) layout: PackedLayout,
@@ -18,6 +19,8 @@ pub(crate) struct Packed {
     pub(crate) targets: Vec<u32>,
     /// The position of each target in its answer, from 1 on.
     pub(crate) positions: Vec<u32>,
+    /// Factor on the loss of each target.
+    pub(crate) weights: Vec<f32>,
     /// Number of tokens of all sequences, with a shared prefix counted for each of them.
     pub(crate) tokens: u64,
 }
@@ -46,14 +49,16 @@ impl Packed {
         let shared = if prefix == Prefix::Shared { shared_prefix(sequences) } else { 0 };
         let first_ids = sequences.first().map_or(&[][..], |sequence| &sequence.token_ids[..shared]);
         let (mut ids, mut rows, mut targets, mut positions) = (first_ids.to_vec(), Vec::new(), Vec::new(), Vec::new());
+        let mut weights = Vec::new();
         for sequence in sequences {
             // Row of the sequence's token at position `shared`.
             let first = ids.len() as u32;
-            for range in &sequence.loss {
+            for (range, weight) in sequence.loss.iter().zip(sequence.weights.iter().chain(repeat(&1.0))) {
                 for token in range.start.max(1)..range.end {
                     rows.push(first + token - 1 - shared as u32);
                     targets.push(sequence.token_ids[token as usize]);
                     positions.push(token - range.start + 1);
+                    weights.push(*weight);
                 }
             }
             ids.extend_from_slice(&sequence.token_ids[shared..]);
@@ -70,6 +75,7 @@ impl Packed {
             rows,
             targets,
             positions,
+            weights,
             tokens: lengths.iter().map(|&length| u64::from(length)).sum(),
         })
     }
@@ -104,6 +110,9 @@ pub(crate) fn check_ids(ids: &[u32], architecture: &Architecture) -> Result<(), 
 
 fn check(sequence: &Sequence, architecture: &Architecture) -> Result<(), String> {
     check_ids(&sequence.token_ids, architecture)?;
+    if ![0, sequence.loss.len()].contains(&sequence.weights.len()) {
+        return Err(format!("{} weights for {} loss ranges", sequence.weights.len(), sequence.loss.len()));
+    }
     let mut end = 0;
     for range in &sequence.loss {
         if range.start < end || range.start >= range.end || range.end as usize > sequence.token_ids.len() {
@@ -130,7 +139,7 @@ mod tests {
 
     fn sequence(ids: &[u32], loss: &[(u32, u32)]) -> Sequence {
         let loss = loss.iter().map(|&(start, end)| TokenRange { start, end }).collect();
-        Sequence { sample: 7, token_ids: ids.to_vec(), loss }
+        Sequence { sample: 7, token_ids: ids.to_vec(), loss, weights: Vec::new() }
     }
 
     #[test]

@@ -34,6 +34,13 @@ pub(crate) struct TrainingState<B: Backend> {
     pub(crate) second_moment: B::Reals,
     /// Fixed-point exponents of the next step, one per tensor.
     pub(crate) exponents: Vec<i32>,
+    average: Option<Average<B>>,
+}
+
+/// An exponential moving average of the parameters.
+struct Average<B: Backend> {
+    decay: f64,
+    parameters: B::Reals,
 }
 
 /// A copy of a training state in host memory. It can be converted to files on another thread while training continues.
@@ -56,7 +63,7 @@ impl StateCopy {
     /// [`WorkerError::Internal`] when a tensor cannot be written.
     pub fn export(self) -> Result<ExportedState, WorkerError> {
         let Self { mut host, layout } = self;
-        let vectors = [&host.parameters[..], &host.first_moment, &host.second_moment];
+        let vectors = [&host.parameters[..], &host.first_moment, &host.second_moment, &host.average];
         let state_sha256 = sha256(host.updates, vectors, &host.exponents);
         let adapter = host.adapter_file(&layout)?;
         // Free each vector as soon as it is in a file: this is when a worker uses most memory.
@@ -68,8 +75,9 @@ impl StateCopy {
 }
 
 impl<B: Backend> TrainingState<B> {
-    /// The initial state.
-    pub(crate) fn fresh(backend: &B, layout: &LoraLayout, seed: u64) -> Result<Self, WorkerError> {
+    /// The initial state, with a moving average if `ema` gives its decay.
+    pub(crate) fn fresh(backend: &B, layout: &LoraLayout, seed: u64, ema: Option<f64>) -> Result<Self, WorkerError> {
+        let average = |decay| backend.reals(layout.parameters()).map(|parameters| Average { decay, parameters });
         Ok(Self {
             step: 0,
             updates: 0,
@@ -77,12 +85,16 @@ impl<B: Backend> TrainingState<B> {
             first_moment: backend.reals(layout.parameters())?,
             second_moment: backend.reals(layout.parameters())?,
             exponents: exact::initial_exponents(layout.tensors().len()),
+            average: ema.map(average).transpose()?,
         })
     }
 
-    /// Resets this to the initial state, in place.
-    pub(crate) fn reset(&mut self, backend: &B, layout: &LoraLayout, seed: u64) -> Result<(), WorkerError> {
-        backend.write_reals(&mut self.parameters, &layout.initial_parameters(seed))?;
+    /// Resets this to step 0 with these parameters, in place.
+    pub(crate) fn reset(&mut self, backend: &B, layout: &LoraLayout, parameters: &[f32]) -> Result<(), WorkerError> {
+        backend.write_reals(&mut self.parameters, parameters)?;
+        if let Some(average) = &mut self.average {
+            backend.clear_reals(&mut average.parameters)?;
+        }
         backend.clear_reals(&mut self.first_moment)?;
         backend.clear_reals(&mut self.second_moment)?;
         (self.step, self.updates) = (0, 0);
@@ -90,11 +102,20 @@ impl<B: Backend> TrainingState<B> {
         Ok(())
     }
 
-    /// SHA-256 over updates, adapter, moments and exponents. A skipped step does not change it.
+    /// Adds the parameters after an update to the average. As with Adam's moments, the weights of all updates so far add up to 1, so the
+    /// untrained adapter has no part in it.
+    pub(crate) fn update_average(&mut self, backend: &B) -> Result<(), WorkerError> {
+        let Some(Average { decay, parameters }) = &mut self.average else { return Ok(()) };
+        let weight = (1.0 - *decay) / (1.0 - libm::pow(*decay, self.updates as f64));
+        Ok(backend.moving_average(parameters, &self.parameters, weight as f32)?)
+    }
+
+    /// SHA-256 over updates, adapter, moments, average and exponents. A skipped step does not change it.
     pub(crate) fn sha256(&self, backend: &B) -> Result<[u8; 32], WorkerError> {
         let parameters = backend.view_reals(&self.parameters)?;
         let moments = [backend.view_reals(&self.first_moment)?, backend.view_reals(&self.second_moment)?];
-        Ok(sha256(self.updates, [&parameters, &moments[0], &moments[1]], &self.exponents))
+        let average = self.average.as_ref().map(|average| backend.view_reals(&average.parameters)).transpose()?;
+        Ok(sha256(self.updates, [&parameters, &moments[0], &moments[1], &average.unwrap_or_default()], &self.exponents))
     }
 
     /// Copies the state to host memory.
@@ -111,7 +132,10 @@ impl<B: Backend> TrainingState<B> {
         step: u64,
         files: &[(String, Bytes)],
     ) -> Result<(), WorkerError> {
-        let host = HostState::parse(layout, step, files)?;
+        let host = HostState::parse(layout, step, files, self.average.is_some())?;
+        if let Some(average) = &mut self.average {
+            backend.write_reals(&mut average.parameters, &host.average)?;
+        }
         backend.write_reals(&mut self.parameters, &host.parameters)?;
         backend.write_reals(&mut self.first_moment, &host.first_moment)?;
         backend.write_reals(&mut self.second_moment, &host.second_moment)?;
@@ -120,6 +144,7 @@ impl<B: Backend> TrainingState<B> {
     }
 
     fn read(&self, backend: &B) -> Result<HostState, WorkerError> {
+        let average = self.average.as_ref().map(|average| backend.read_reals(&average.parameters)).transpose()?;
         Ok(HostState {
             step: self.step,
             updates: self.updates,
@@ -127,6 +152,7 @@ impl<B: Backend> TrainingState<B> {
             first_moment: backend.read_reals(&self.first_moment)?,
             second_moment: backend.read_reals(&self.second_moment)?,
             exponents: self.exponents.clone(),
+            average: average.unwrap_or_default(),
         })
     }
 }
@@ -156,7 +182,7 @@ mod tests {
         let backend = CpuBackend::new(1).unwrap();
         for megabytes in [39, 160] {
             let layout = layout(megabytes);
-            let state = TrainingState::fresh(&backend, &layout, 1).unwrap();
+            let state = TrainingState::fresh(&backend, &layout, 1, None).unwrap();
             let began = Instant::now();
             let copy = state.copy(&backend, &layout).unwrap();
             let held_up = began.elapsed();

@@ -7,12 +7,17 @@
 //! The sums of each layer are a separate vector, a bucket. In the last micro-batch of a rank the buckets become complete from the top layer
 //! down. Each is reduced at once, while the gradients of the layers below are still being computed.
 
+mod totals;
+
+pub(crate) use totals::Totals;
+
 use crate::WorkerError;
 use crate::collective::{DeviceCollective, Operand, Reductions};
 use crate::exact::{self, Flags};
 use crate::lora::{LayerTensors, LoraLayout};
+use crate::micro_batch::LossSum;
 use ballast_kernels::{Backend, Segment};
-use ballast_proto::v1::{Reduction, StepShard};
+use ballast_proto::v1::{MicroBatch, Reduction, StepShard};
 
 /// Sums of one step.
 pub(crate) struct StepSums<B: Backend> {
@@ -20,8 +25,7 @@ pub(crate) struct StepSums<B: Backend> {
     /// The adapter's tensors in each bucket.
     layers: Vec<LayerTensors>,
     flags: Flags,
-    /// Summed loss as a fixed-point integer, all loss tokens, and the tokens of micro-batches whose loss is finite.
-    totals: [i64; 3],
+    totals: Totals,
     limit_bits: u32,
     /// Flags and totals on the device, for the reduction.
     device_flags: B::Integers,
@@ -43,17 +47,6 @@ enum Gradients<B: Backend> {
         /// The buckets as bf16, if they are reduced in that type.
         wire: Option<Vec<B::Halves>>,
     },
-}
-
-/// Loss and tokens of a whole step.
-#[derive(Clone, Copy, Debug, PartialEq)]
-pub(crate) struct Totals {
-    /// Summed loss, in nats.
-    pub(crate) loss: f64,
-    /// Tokens that bear loss.
-    pub(crate) tokens: i64,
-    /// Of these, the tokens of micro-batches whose loss is finite: `loss` is the sum over them.
-    pub(crate) finite: i64,
 }
 
 impl<B: Backend> StepSums<B> {
@@ -82,8 +75,8 @@ impl<B: Backend> StepSums<B> {
         };
         let flags = Flags::new(tensors);
         let device_flags = backend.integers(flags.as_slice().len())?;
-        let device_totals = backend.integers(3)?;
-        Ok(Self { gradients, layers, flags, totals: [0; 3], limit_bits: 0, device_flags, device_totals })
+        let device_totals = backend.integers(Totals::LENGTH)?;
+        Ok(Self { gradients, layers, flags, totals: Totals::default(), limit_bits: 0, device_flags, device_totals })
     }
 
     /// Begins a step with sums of zero. `all` are the adapter's tensors with their fixed-point exponents.
@@ -96,7 +89,7 @@ impl<B: Backend> StepSums<B> {
     ) -> Result<Accumulation<'a, B>, WorkerError> {
         let Self { gradients, layers, flags, totals, limit_bits, device_flags, device_totals } = self;
         flags.begin(shard.step_micro_batches);
-        *totals = [0; 3];
+        *totals = Totals::default();
         *limit_bits = exact::limit_bits(shard.step_micro_batches);
         let pending = match gradients {
             Gradients::Exact { buckets, batch_flags, segments } => {
@@ -128,7 +121,7 @@ impl<B: Backend> StepSums<B> {
     /// Reads the flags and totals of all ranks, after every reduction has succeeded.
     pub(crate) fn read(&mut self, backend: &B) -> Result<(), WorkerError> {
         backend.read_integers(&self.device_flags, self.flags.as_mut_slice())?;
-        Ok(backend.read_integers(&self.device_totals, &mut self.totals)?)
+        Ok(backend.read_integers(&self.device_totals, &mut self.totals.0)?)
     }
 
     /// Flags of the step's micro-batches.
@@ -138,8 +131,7 @@ impl<B: Backend> StepSums<B> {
 
     /// Loss and tokens of the step.
     pub(crate) fn totals(&self) -> Totals {
-        let [loss, tokens, finite] = self.totals;
-        Totals { loss: exact::loss_from_fixed(loss), tokens, finite }
+        self.totals
     }
 
     /// Writes the mean gradient of the step to `gradient`.
@@ -147,7 +139,7 @@ impl<B: Backend> StepSums<B> {
         match &self.gradients {
             Gradients::Exact { buckets, segments, .. } => {
                 for (sums, layer) in buckets.iter().zip(&self.layers) {
-                    let tokens = self.totals[1] as f64;
+                    let tokens = self.totals.tokens() as f64;
                     backend.fixed_to_gradient(sums, &layer.bucket(segments), tokens, gradient)?;
                 }
             }
@@ -173,7 +165,7 @@ pub(crate) struct Accumulation<'a, B: Backend> {
     pending: Pending<'a, B>,
     layers: &'a [LayerTensors],
     flags: &'a mut Flags,
-    totals: &'a mut [i64; 3],
+    totals: &'a mut Totals,
     limit_bits: u32,
     device_flags: &'a mut B::Integers,
     device_totals: &'a mut B::Integers,
@@ -211,19 +203,21 @@ impl<'a, B: Backend> Accumulation<'a, B> {
         if last { self.reduce_down_to(layer) } else { Ok(()) }
     }
 
-    /// To be called after all layers of a micro-batch, with its summed loss, in nats, over `tokens` tokens.
-    pub(crate) fn end_micro_batch(&mut self, index: u32, loss: f64, tokens: usize) -> Result<(), WorkerError> {
-        let loss = exact::loss_to_fixed(loss, self.limit_bits);
+    /// To be called after all layers of a micro-batch, with its summed loss and the number of its loss tokens.
+    pub(crate) fn end_micro_batch(
+        &mut self,
+        batch: &MicroBatch,
+        LossSum { sum, terms }: LossSum,
+        tokens: usize,
+    ) -> Result<(), WorkerError> {
+        let loss = exact::loss_to_fixed(sum, self.limit_bits);
         let mut tensor_flags = Vec::new();
         if let Pending::Exact { batch_flags, segments, .. } = &mut self.pending {
             tensor_flags.resize(segments.len(), 0);
             self.backend.read_integers(batch_flags, &mut tensor_flags)?;
         }
-        self.flags.merge(index, &tensor_flags, loss.is_some());
-        let [sum, count, finite] = &mut *self.totals;
-        *sum = sum.wrapping_add(loss.unwrap_or(0));
-        *count += tokens as i64;
-        *finite += if loss.is_some() { tokens as i64 } else { 0 };
+        self.flags.merge(batch.index, &tensor_flags, loss.is_some());
+        self.totals.add(batch.stream(), loss, terms, tokens);
         Ok(())
     }
 
@@ -239,7 +233,7 @@ impl<'a, B: Backend> Accumulation<'a, B> {
     pub(crate) fn finish(mut self) -> Result<Box<dyn Reductions<'a, B> + 'a>, WorkerError> {
         self.reduce_down_to(0)?;
         self.backend.write_integers(self.device_flags, self.flags.as_slice())?;
-        self.backend.write_integers(self.device_totals, &*self.totals)?;
+        self.backend.write_integers(self.device_totals, &self.totals.0)?;
         self.reductions.enqueue(Operand::Max(self.device_flags))?;
         self.reductions.enqueue(Operand::Sum(self.device_totals))?;
         Ok(self.reductions)

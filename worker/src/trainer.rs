@@ -6,12 +6,13 @@
 use crate::WorkerError;
 use crate::collective::{DeviceCollective, Reductions};
 use crate::exact::{self, StepCheck};
+use crate::initial::Reference;
 use crate::lora::{Adapter, DropoutKey, LoraLayout};
 use crate::measure::measure;
-use crate::micro_batch::ForwardBackward;
+use crate::micro_batch::{ForwardBackward, Work};
 use crate::model::{Decoder, Keep};
 use crate::nonfinite::{self, InjectedNan};
-use crate::objective::Objective;
+use crate::objective::Objectives;
 use crate::optimizer::Optimizer;
 use crate::packed::{Packed, Prefix};
 use crate::progress::Progress;
@@ -21,7 +22,7 @@ use crate::sums::{StepSums, Totals};
 use crate::timing::Clock;
 use ballast_kernels::Backend;
 use ballast_proto::fault;
-use ballast_proto::v1::{Measured, MicroBatch, NonFinite, Phase, RunSpec, StepShard};
+use ballast_proto::v1::{Measured, MicroBatch, NonFinite, Phase, RunSpec, StepShard, Stream, StreamLoss};
 use bytes::Bytes;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -31,9 +32,11 @@ pub use crate::state::{ExportedState, StateCopy};
 /// Result of one step. Equal on all ranks, except for the seconds and `rank_tokens`.
 #[derive(Clone, Debug, PartialEq)]
 pub struct StepOutcome {
-    /// Mean loss of the global batch, in nats per token. For a skipped step, over the micro-batches whose loss was finite; 0 if there were none.
+    /// Mean loss of the task, in nats per token or pair. For a skipped step, over the micro-batches whose loss was finite; 0 if there were none.
     pub loss: f64,
-    /// Tokens over which the loss was taken.
+    /// The same for each other stream of the step.
+    pub streams: Vec<StreamLoss>,
+    /// Tokens over which these losses were taken.
     pub loss_tokens: u64,
     /// Tokens of the whole step.
     pub tokens: u64,
@@ -70,7 +73,8 @@ pub struct Trainer<B: Backend> {
     skip_non_finite: bool,
     seed: u64,
     keep: Keep,
-    objective: Objective,
+    objectives: Objectives<B>,
+    reference: Option<Reference<B>>,
     progress: Progress,
     state: TrainingState<B>,
     /// Gradient of one micro-batch, then the mean gradient of the step.
@@ -101,9 +105,10 @@ impl<B: Backend> Trainer<B> {
             skip_non_finite: run.skip_non_finite,
             seed: run.seed,
             keep: if run.activation_checkpointing { Keep::Inputs } else { Keep::Everything },
-            objective: Objective::new(run.objective()),
+            objectives: Objectives::new(run)?,
+            reference: Reference::allocate(&*backend, &layout, run)?,
             progress,
-            state: TrainingState::fresh(&*backend, &layout, run.seed)?,
+            state: TrainingState::fresh(&*backend, &layout, run.seed, run.ema)?,
             gradient: backend.reals(layout.parameters())?,
             sums: StepSums::new(&*backend, run.reduction(), &layout)?,
             backend,
@@ -161,9 +166,11 @@ impl<B: Backend> Trainer<B> {
         }
         let state_sha256 = self.state.sha256(&self.backend)?;
         let after = wanted.filter(|wanted| wanted.after).map(|wanted| measure(self, wanted)).transpose()?;
+        let of_stream = |stream: &Stream| Some(StreamLoss { stream: (*stream).into(), loss: totals.mean(*stream)? });
         Ok(StepOutcome {
-            loss: if totals.finite > 0 { totals.loss / totals.finite as f64 } else { 0.0 },
-            loss_tokens: totals.finite.unsigned_abs(),
+            loss: totals.mean(Stream::Task).unwrap_or(0.0),
+            streams: Stream::ALL.iter().filter(|stream| **stream != Stream::Task).filter_map(of_stream).collect(),
+            loss_tokens: totals.finite_tokens(),
             tokens: shard.step_tokens,
             rank_tokens: micro_batches.iter().map(|packed| packed.tokens).sum(),
             grad_norm: norm.unwrap_or(0.0),
@@ -214,10 +221,14 @@ impl<B: Backend> Trainer<B> {
         collective: &'a mut dyn DeviceCollective<B>,
         own: &mut Duration,
     ) -> Result<Box<dyn Reductions<'a, B> + 'a>, WorkerError> {
-        let Self { backend, decoder, layout, state, sums, gradient, progress, .. } = self;
+        let Self { backend, decoder, layout, state, sums, gradient, progress, objectives, reference, .. } = self;
         let mut sums = sums.begin(backend, collective, shard, layout.segments(exponents))?;
         let dropout = Some(DropoutKey { seed: self.seed, step: shard.step });
         let adapter = Adapter { layout, parameters: &state.parameters, dropout };
+        let reference =
+            reference.as_ref().map(|initial| Adapter { layout, parameters: &initial.parameters, dropout: None });
+        let passes =
+            ForwardBackward { decoder, adapter: &adapter, reference: reference.as_ref(), keep: self.keep, progress };
         let packed = micro_batches.iter().zip(&shard.micro_batches);
         let mut scored = packed.filter(|(packed, _)| !packed.targets.is_empty()).peekable();
         while let Some((packed, batch)) = scored.next() {
@@ -225,11 +236,12 @@ impl<B: Backend> Trainer<B> {
             let began = Instant::now();
             sums.begin_micro_batch()?;
             let on_layer = &mut |layer, gradient: &B::Reals| sums.add_layer(layer, gradient, last);
-            let passes =
-                ForwardBackward { decoder, adapter: &adapter, keep: self.keep, progress, objective: self.objective };
+            let (objective, factor) = objectives.of(batch.stream(), &shard.streams)?;
+            let work = Work { sequences: &batch.sequences, packed, objective, factor };
             let mut injected = InjectedNan::into_batch(batch);
-            let loss = passes.run(packed, gradient, on_layer, &mut injected)?;
-            sums.end_micro_batch(batch.index, injected.loss(loss), packed.targets.len())?;
+            let mut loss = passes.run(work, gradient, on_layer, &mut injected)?;
+            loss.sum = injected.loss(loss.sum);
+            sums.end_micro_batch(batch, loss, packed.targets.len())?;
             fault::drag("compute");
             *own += began.elapsed();
         }
@@ -241,9 +253,9 @@ impl<B: Backend> Trainer<B> {
     /// Loss and tokens of all ranks, checked against the plan.
     fn totals(&self, shard: &StepShard) -> Result<Totals, WorkerError> {
         let totals = self.sums.totals();
-        if u64::try_from(totals.tokens) != Ok(shard.step_loss_tokens) {
+        if u64::try_from(totals.tokens()) != Ok(shard.step_loss_tokens) {
             let planned = shard.step_loss_tokens;
-            return Err(WorkerError::TokenCount { step: shard.step, reduced: totals.tokens, planned });
+            return Err(WorkerError::TokenCount { step: shard.step, reduced: totals.tokens(), planned });
         }
         Ok(totals)
     }
@@ -267,6 +279,7 @@ impl<B: Backend> Trainer<B> {
         self.state.exponents = exact::next_exponents(&largest, shard.step_loss_tokens);
         self.state.step = shard.step;
         self.state.updates += 1;
+        self.state.update_average(backend)?;
         Ok(Some(grad_norm))
     }
 
@@ -308,15 +321,18 @@ impl<B: Backend> Trainer<B> {
     /// # Errors
     /// When the device fails.
     pub fn reset(&mut self) -> Result<(), WorkerError> {
-        self.state.reset(&self.backend, &self.layout, self.seed)
+        self.state.reset(&self.backend, &self.layout, &self.layout.initial_parameters(self.seed))
     }
 
-    /// Replaces the state with one exported after `step`.
+    /// Replaces the state with one exported after `step`. If the run starts from an adapter, that is among the files; at step 0 it is the only one.
     ///
     /// # Errors
     /// [`WorkerError::State`] when the files are invalid; the state is then as before. When the device fails, the state is lost.
     pub fn import_state(&mut self, step: u64, files: &[(String, Bytes)]) -> Result<(), WorkerError> {
-        self.state.import(&*self.backend, &self.layout, step, files)
+        match self.reference.as_mut().map(|reference| reference.import(&self.backend, files)).transpose()? {
+            Some(initial) if step == 0 => self.state.reset(&self.backend, &self.layout, &initial),
+            _ => self.state.import(&*self.backend, &self.layout, step, files),
+        }
     }
 
     /// Number of the last step, trained or skipped.

@@ -208,6 +208,13 @@ fn describe(audit: &Audit) -> String {
              in the next: {begun} so far"
         ),
     });
+    for ledger::StreamProof { stream, samples, complete_epochs, in_progress } in &verified.streams {
+        line(format!(
+            "proven for the stream {stream:?} of {}: complete epochs {complete_epochs}, each with every sample exactly once, and \
+             no sample twice in the next: {in_progress} so far",
+            counted(*samples, "sample")
+        ));
+    }
     text
 }
 
@@ -250,6 +257,7 @@ mod tests {
             at_ms,
             skipped: None,
             measured: Vec::new(),
+            streams: Vec::new(),
         })
     }
 

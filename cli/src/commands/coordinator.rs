@@ -6,6 +6,7 @@ use crate::preparing::Preparing;
 use crate::progress::Presenter;
 use crate::screen::Screen;
 use crate::supervise::LocalWorkers;
+use crate::tasks::Workers;
 use crate::{farewell, setup, summary, watch};
 use ballast_coordinator::server::{FinalStop, Started};
 use ballast_proto::{Failure, exit};
@@ -24,7 +25,8 @@ pub(super) fn run(args: &CoordinatorArgs, screen: &Screen) -> anyhow::Result<u8>
     }
     let preparing = Preparing::begin(screen)?;
     screen.note(&format!("run {} in {}", run.run.name, run.run.dir.display()));
-    let planned = setup::plan(setup::start_options(resolved, screen)?, screen)?.without_proof(args.without_proof);
+    let planned = setup::plan(setup::start_options(resolved, Workers::Remote, screen)?, screen)?
+        .without_proof(args.without_proof);
     if args.go_on {
         FinalStop::remove(&run.run.dir)?;
     }

@@ -2,7 +2,9 @@
 
 use crate::args::EstimateArgs;
 use crate::failure::coded;
+use crate::initial_adapter;
 use crate::machine_memory;
+use crate::replay::Replay;
 use crate::screen::{self, Screen};
 use crate::setup;
 use crate::supervise::share;
@@ -10,6 +12,7 @@ use anyhow::Context;
 use ballast_coordinator::server::{self, ModelInfo, RunData};
 use ballast_proto::v1::RunSpec;
 use ballast_proto::{ErrorCode, Failure, counted, exit};
+use ballast_runfile::{RunFile, Train};
 use ballast_worker::memory::{self, MemoryEstimate, Size};
 use ballast_worker::{Device, FAST_ON_CUDA, is_slow_on_cuda};
 use serde_json::{Value, json};
@@ -19,11 +22,16 @@ use std::fmt::Write;
 const ACCURACY: f64 = 1.15;
 
 pub(super) fn run(args: &EstimateArgs, screen: &Screen) -> anyhow::Result<u8> {
-    let resolved = setup::resolve(&args.file, false)?;
+    let mut resolved = setup::resolve(&args.file, false)?;
     let rows = setup::find_rows(&resolved, screen)?;
     let model = setup::open_model(&resolved, screen)?;
     let prepared = setup::prepare(&resolved, &rows, &model, screen)?;
-    let (model, data) = (ModelInfo::of(&model)?, RunData::of(&prepared));
+    let mut data = RunData::of(&resolved.run, &prepared);
+    data.initial_adapter = initial_adapter::adopt(&mut resolved, &model)?.map(|adapter| adapter.parameters);
+    if let Some(replay) = Replay::read(&resolved.run, &model)? {
+        data.set_replay(&replay.longest_samples());
+    }
+    let model = ModelInfo::of(&model)?;
     let spec = server::spec(&resolved, model.clone(), data)?;
     let device = args.device.unwrap_or_else(|| Device::of_run(spec.device()));
     let estimate = of_worker(&spec, &model, device)?;
@@ -33,10 +41,22 @@ pub(super) fn run(args: &EstimateArgs, screen: &Screen) -> anyhow::Result<u8> {
     } else {
         let slow = device != Device::Cpu && is_slow_on_cuda(&spec);
         let advice = if slow { format!("\nfaster there: {FAST_ON_CUDA}\n") } else { String::new() };
-        describe(&estimate, device, spec.workers) + &advice
+        describe(&estimate, device, spec.workers) + &advice + &recipe(&resolved.run, spec.total_steps)
     };
     screen::print(&text)?;
     Ok(exit::DONE)
+}
+
+/// What the recipe means for refusals (2508.12531).
+fn recipe(run: &RunFile, steps: u64) -> String {
+    let Train { learning_rate, global_batch, .. } = run.train;
+    let (steps, samples) = (counted(steps, "step"), counted(global_batch, "sample"));
+    let watch =
+        if run.safety.prompts.is_some() { "" } else { "nothing measures them in this run: set safety.prompts\n" };
+    format!(
+        "\nrecipe: {steps} of {samples} at a learning rate of up to {learning_rate:e}\n\
+         a lower learning rate, a larger batch and fewer steps tend to keep more refusals\n{watch}"
+    )
 }
 
 /// The maximum memory of each worker on this device. Without a setting for threads, the workers share the cores of this

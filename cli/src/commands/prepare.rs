@@ -5,7 +5,7 @@ use crate::failure::coded;
 use crate::screen::{self, Screen};
 use crate::setup;
 use ballast_basemodel::BaseModel;
-use ballast_data::{PreparedSet, Span, Stats};
+use ballast_data::{Sample, Span, Stats};
 use ballast_proto::{counted, exit};
 use std::fmt::Write;
 use std::io::IsTerminal;
@@ -22,7 +22,8 @@ pub(super) fn run(args: &PrepareArgs, screen: &Screen) -> anyhow::Result<u8> {
     let directory = args.out.clone().unwrap_or_else(|| run.run.dir.join("prepared"));
     prepared.write_rows(&directory).map_err(coded)?;
     let mut text = statistics(&prepared.stats);
-    text += &shown_samples(&prepared, &model, args.show)?;
+    text += &shown_samples("sample", &prepared.samples, &model, args.show)?;
+    text += &shown_samples("unwanted or rejected answer", &prepared.unwanted, &model, args.show)?;
     let _ = writeln!(text, "\nrows and manifest are in {}", directory.display());
     screen::print(&text)?;
     Ok(exit::DONE)
@@ -46,6 +47,7 @@ fn statistics(stats: &Stats) -> String {
     line("tokens a sample", format!("{} to {}, mean {:.1}", stats.min_tokens, stats.max_tokens, stats.mean_tokens));
     line("rows with a preview", stats.rewritten.to_string());
     let rare = [
+        ("unwanted or rejected", stats.unwanted),
         ("malformed, left out", stats.bad_rows),
         ("too long, cut", stats.truncated),
         ("too long, left out", stats.skipped),
@@ -62,15 +64,16 @@ fn statistics(stats: &Stats) -> String {
 }
 
 /// The first samples as text. Parts with loss are green on a terminal, and enclosed in `[[` and `]]` otherwise.
-fn shown_samples(prepared: &PreparedSet, model: &BaseModel, count: usize) -> anyhow::Result<String> {
+fn shown_samples(what: &str, samples: &[Sample], model: &BaseModel, count: usize) -> anyhow::Result<String> {
     let tokenizer = model.tokenizer().map_err(coded)?;
     let colour = std::io::stdout().is_terminal();
     let mut text = String::new();
-    for index in 0..count {
-        let Some(spans) = prepared.spans(index, &tokenizer).map_err(coded)? else { break };
+    for (index, sample) in samples.iter().take(count).enumerate() {
+        let spans = sample.spans(&tokenizer).map_err(coded)?;
         let marks = if colour { "in green" } else { "between [[ and ]]" };
-        let tokens = counted(prepared.samples.get(index).map_or(0, |sample| sample.ids.len()), "token");
-        let _ = writeln!(text, "\nsample {index}, {tokens}, loss {marks}:");
+        let tokens = counted(sample.ids.len(), "token");
+        let weights = if sample.weights.is_empty() { String::new() } else { format!(", weights {:?}", sample.weights) };
+        let _ = writeln!(text, "\n{what} {index}, {tokens}{weights}, loss {marks}:");
         text.extend(spans.iter().map(|span| marked(span, colour)));
         text.push('\n');
     }

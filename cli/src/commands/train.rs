@@ -7,6 +7,7 @@ use crate::preparing::Preparing;
 use crate::progress::Presenter;
 use crate::screen::Screen;
 use crate::supervise::LocalWorkers;
+use crate::tasks::Workers;
 use crate::{report_file, setup, summary, watch};
 use ballast_coordinator::report::Report;
 use ballast_coordinator::security::LocalAccess;
@@ -30,7 +31,7 @@ pub(super) fn run(args: &TrainArgs, screen: &Screen) -> anyhow::Result<u8> {
     // The address is valid, because the run file has been checked.
     let ip = run.cluster.address().map_or(Ipv4Addr::LOCALHOST.into(), |address| reachable(address).ip());
     let access = LocalAccess::of(&run.security, ip)?;
-    let options = setup::start_options(resolved, screen)?;
+    let options = setup::start_options(resolved, Workers::Local, screen)?;
     let model = options.model.clone();
     let planned = setup::plan(options, screen)?.without_proof(args.without_proof);
     let spec = planned.spec();

@@ -68,6 +68,7 @@ mod tests {
                 at_ms: 0,
                 skipped: None,
                 measured: Vec::new(),
+                streams: Vec::new(),
             })
         };
         let records = [step(1, "a"), step(2, "b"), step(3, "c"), Record::Rewind { to: 1 }, step(2, "d")];

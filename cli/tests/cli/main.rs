@@ -8,6 +8,7 @@ mod configuration;
 mod endpoint;
 mod evaluate;
 mod judge;
+mod objectives;
 mod proxy;
 mod public_sets;
 mod result;

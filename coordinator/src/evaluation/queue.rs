@@ -180,7 +180,7 @@ mod tests {
     #[test]
     fn a_result_must_fit_its_task() {
         let range = TokenRange { start: 1, end: 4 };
-        let sequence = Sequence { sample: 0, token_ids: vec![1, 2, 3, 4], loss: vec![range] };
+        let sequence = Sequence { sample: 0, token_ids: vec![1, 2, 3, 4], loss: vec![range], weights: Vec::new() };
         let score = ScoreTask { sequence: Some(sequence), kl_positions: 2 };
         let mut queue = Queue::new(vec![Task::Score(score), generate(0)]);
         queue.next(1);

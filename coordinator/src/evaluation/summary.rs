@@ -344,7 +344,7 @@ mod tests {
     fn answers_are_compared_with_the_held_out_ones() {
         let (prompt, text) = ("1 + 1?", "1 + 1? #### 2");
         let loss = vec![TokenRange { start: 6, end: 13 }];
-        let sequence = Some(Sequence { sample: 0, token_ids: ids(text), loss });
+        let sequence = Some(Sequence { sample: 0, token_ids: ids(text), loss, weights: Vec::new() });
         let scored = score(vec![1.0; 7], vec![1.0; 7], vec![]);
         let (mut task, result) = answer(Purpose::Sample, "#### 3", "It is 2: #### 2");
         if let Task::Generate(_, _, task) = &mut task {

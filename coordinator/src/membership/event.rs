@@ -5,7 +5,7 @@ use ballast_proto::{
     Failure, exit,
     v1::{
         CommunicatorId, Generation, Goodbye, Heartbeat, JoinRequest, Measured, NonFinite, NumericsFingerprint, Ready,
-        StepReport, coordinator_message::Message,
+        StepReport, StreamLoss, coordinator_message::Message,
     },
 };
 
@@ -300,7 +300,9 @@ pub struct Commit {
     pub state_sha256: Vec<u8>,
     /// Mean loss over the global batch; in a skipped step, over the micro-batches with a finite loss.
     pub loss: f64,
-    /// Number of tokens in the mean.
+    /// Mean losses of the other streams than the task.
+    pub streams: Vec<StreamLoss>,
+    /// Number of tokens in these means.
     pub loss_tokens: u64,
     /// Number of tokens in the step.
     pub tokens: u64,

@@ -213,6 +213,7 @@ fn commit(report: &StepReport, reports: &BTreeMap<WorkerId, StepReport>) -> Comm
         step: report.step,
         state_sha256: report.state_sha256.to_vec(),
         loss: report.loss,
+        streams: report.streams.clone(),
         loss_tokens: report.loss_tokens,
         tokens: report.tokens,
         grad_norm: report.grad_norm,

@@ -3,7 +3,8 @@
 use super::{
     binary::Binary,
     inputs::{ModelInfo, RunData},
-    measurements,
+    measurements, objectives,
+    planning::{self, idle_workers, largest_micro_batch},
     steps::{Shares, Step, Steps},
     wire,
 };
@@ -12,14 +13,13 @@ use crate::{
     membership::StepTotals,
 };
 use ballast_basemodel::Projection;
-use ballast_data::plan::{CostModel, Plan, PlanSettings};
 use ballast_proto::json;
 use ballast_proto::{
-    Coded, ErrorCode, Failure, common_prefix, counted,
-    v1::{self, LargestMicroBatch, Measurements, RunSpec, Schedule, Sequence},
+    Coded, ErrorCode, Failure,
+    v1::{self, LargestMicroBatch, Measurements, RunSpec, Schedule},
 };
 use ballast_runfile::{self as runfile, Resolved, RunFile};
-use ballast_storage::checkpoint::{AdapterConfig, AdapterShapes, Identity, RunRecord};
+use ballast_storage::checkpoint::{AdapterConfig, AdapterShapes, Identity, RunRecord, sha256_hex};
 use std::sync::Arc;
 
 /// Maximum value of vLLM's `--max-lora-rank`.
@@ -44,6 +44,7 @@ pub(super) struct Blueprint {
     largest_micro_batch: LargestMicroBatch,
     /// Maximum length of a sequence, including answers in the evaluation.
     longest_sequence_tokens: u64,
+    initial_adapter_sha256: Option<String>,
     pub(super) targets: Vec<String>,
     pub(super) shapes: AdapterShapes,
     pub(super) adapter_config: AdapterConfig,
@@ -55,19 +56,10 @@ impl Blueprint {
     /// Derives all properties. Refuses runs that cannot be trained.
     pub(super) fn new(resolved: &Resolved, model: ModelInfo, data: RunData, binary: Binary) -> Result<Self, Failure> {
         let run = resolved.run.clone();
-        let lengths: Vec<u32> =
-            data.samples.iter().map(|s| u32::try_from(s.token_ids.len()).unwrap_or(u32::MAX)).collect();
-        if lengths.is_empty() {
+        if data.samples.is_empty() {
             return Err(Failure::new(ErrorCode::DataEmpty, "no sample is left to train on"));
         }
-        let settings = PlanSettings {
-            epochs: run.train.epochs.into(),
-            max_steps: run.train.max_steps,
-            global_batch: run.train.global_batch,
-            micro_batch_tokens: run.train.micro_batch_tokens,
-            cost: CostModel::of(&model.architecture),
-        };
-        let plan = Plan::new(run.run.seed, &lengths, settings);
+        let plan = planning::plan(&run, &model.architecture, &data);
         let total_steps = plan.total_steps();
         resolved.check_total_steps(total_steps).map_err(|e| Failure::new(e.code(), e.to_string()))?;
         let targets: Vec<String> = run.lora.target_modules.names().into_iter().map(str::to_owned).collect();
@@ -75,7 +67,7 @@ impl Blueprint {
         if projections.is_empty() {
             return Err(Failure::new(ErrorCode::LoraTargets, "lora.target_modules names no module of the base model"));
         }
-        let largest_micro_batch = largest_micro_batch(&plan, &data.samples);
+        let largest_micro_batch = largest_micro_batch(&plan, &data);
         // Other programs cannot load a configuration by the name of a GGUF file.
         let (model_source, revision) = match &model.original {
             Some(name) => (format!("hf:{name}"), None),
@@ -83,7 +75,9 @@ impl Blueprint {
         };
         let warnings = data.warnings.iter().cloned().chain(idle_workers(&run, &plan)).chain(unserved(&run)).collect();
         Ok(Self {
-            shapes: AdapterShapes::new(&model.architecture, run.lora.rank as usize, &projections),
+            shapes: AdapterShapes::new(&model.architecture, run.lora.rank as usize, &projections)
+                .averaged(run.train.ema.is_some()),
+            initial_adapter_sha256: data.initial_adapter.as_deref().map(sha256_hex),
             adapter_config: AdapterConfig {
                 model_source,
                 revision,
@@ -113,7 +107,9 @@ impl Blueprint {
             format: RunRecord::FORMAT,
             name: self.run.run.name.clone(),
             total_steps: self.total_steps,
-            identity: Identity::new(&self.run, &self.targets, &self.model.sha256, &self.data.sha256),
+            identity: Identity::new(&self.run, &self.targets, &self.model.sha256, &self.data.sha256)
+                .with("the adapter of lora.from", self.initial_adapter_sha256.as_deref())
+                .with("the answers to safety.replay", self.data.replay_sha256.as_deref()),
             binary_sha256: self.binary.sha256.clone(),
             build: self.binary.build.clone(),
             numerics: None,
@@ -130,14 +126,13 @@ impl Blueprint {
     /// The settings that every worker receives.
     pub(super) fn spec(&self, term: u64) -> RunSpec {
         let (lora, train) = (&self.run.lora, &self.run.train);
-        let divisor = if lora.rslora { f64::from(lora.rank).sqrt() } else { f64::from(lora.rank) };
         RunSpec {
             run_id: format!("{}-{term}", self.run.run.name),
             run_name: self.run.run.name.clone(),
             lora: Some(v1::Lora {
                 rank: lora.rank,
                 alpha: lora.alpha,
-                scaling: lora.alpha / divisor,
+                scaling: lora.scaling(),
                 dropout: lora.dropout,
                 target_modules: self.targets.clone(),
             }),
@@ -162,10 +157,12 @@ impl Blueprint {
             skip_non_finite: train.on_nonfinite == runfile::OnNonFinite::Skip,
             largest_micro_batch: Some(self.largest_micro_batch),
             longest_sequence_tokens: self.longest_sequence_tokens,
-            objective: match train.objective {
-                runfile::Objective::Sft => v1::Objective::Sft.into(),
-                runfile::Objective::ConstrainedSft => v1::Objective::ConstrainedSft.into(),
-            },
+            objective: objectives::task(&self.run).into(),
+            dpo: objectives::dpo(&self.run),
+            replay: objectives::replay(&self.run),
+            avoid: objectives::avoid(&self.run),
+            ema: train.ema,
+            initial_adapter_sha256: self.initial_adapter_sha256.clone().unwrap_or_default(),
             ..wire::computation(&self.run, &self.model.sha256)
         }
     }
@@ -201,7 +198,7 @@ impl Blueprint {
 
     /// A planned step; `None` outside of the run.
     pub(super) fn step(&self, step: u64) -> Option<Arc<Step>> {
-        self.steps.step(step, &self.data.samples)
+        self.steps.step(step, &self.data)
     }
 
     /// The micro-batches of each rank in a step.
@@ -226,30 +223,6 @@ impl Blueprint {
     }
 }
 
-fn largest_micro_batch(plan: &Plan, samples: &[Sequence]) -> LargestMicroBatch {
-    let common = common_prefix(samples) as u64;
-    let [tokens, own_tokens, loss_tokens] = plan.most_in_a_micro_batch(|sample| {
-        samples.get(sample as usize).map_or([0; 3], |sample| {
-            let tokens = sample.token_ids.len() as u64;
-            [tokens, tokens - common, sample.loss_tokens()]
-        })
-    });
-    LargestMicroBatch { tokens, distinct_tokens: common + own_tokens, loss_tokens }
-}
-
-/// A warning if some workers will never have any data.
-fn idle_workers(run: &RunFile, plan: &Plan) -> Option<String> {
-    let useful = plan.useful_workers();
-    (run.cluster.workers as usize > useful).then(|| {
-        format!(
-            "cluster.workers is {}, but no step has more than {}, so the other workers would have nothing to do; raise \
-             train.global_batch or lower train.micro_batch_tokens to use them all",
-            run.cluster.workers,
-            counted(useful, "micro-batch")
-        )
-    })
-}
-
 /// A warning if the adapter's rank is too high for inference servers.
 fn unserved(run: &RunFile) -> Option<String> {
     let rank = run.lora.rank;
@@ -264,25 +237,6 @@ fn unserved(run: &RunFile) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use ballast_proto::v1::TokenRange;
-
-    #[test]
-    fn what_all_samples_begin_with_counts_once_in_the_largest_micro_batch() {
-        let loss = |start, end| vec![TokenRange { start, end }];
-        let sample = |ids: &[u32], loss| Sequence { sample: 0, token_ids: ids.to_vec(), loss };
-        let samples = [
-            sample(&[1, 2, 3, 4, 5], loss(4, 5)),
-            sample(&[1, 2, 3, 5], loss(3, 4)),
-            sample(&[1, 2, 4, 5, 6, 7, 8, 9], loss(3, 8)),
-        ];
-        let cost = CostModel { per_token: 1, per_pair: 0 };
-        let settings = PlanSettings { epochs: 1, max_steps: None, global_batch: 3, micro_batch_tokens: 9, cost };
-        let plan = Plan::new(0, &[5, 4, 8], settings);
-        // The first two together, the last one alone.
-        let expected = LargestMicroBatch { tokens: 9, distinct_tokens: 8, loss_tokens: 5 };
-        assert_eq!(largest_micro_batch(&plan, &samples), expected);
-        assert_eq!(largest_micro_batch(&Plan::new(0, &[], settings), &[]), LargestMicroBatch::default());
-    }
 
     #[test]
     fn a_rank_that_no_server_takes_is_told() {

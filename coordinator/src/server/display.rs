@@ -223,6 +223,7 @@ impl Display {
             step: metrics.step,
             total_steps,
             loss: metrics.loss,
+            streams: metrics.streams.clone(),
             loss_tokens: metrics.loss_tokens,
             tokens: metrics.tokens,
             grad_norm: metrics.grad_norm,

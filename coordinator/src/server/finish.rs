@@ -177,8 +177,10 @@ impl Files {
             Some(c) if (finished || is_trained && !was_unsafe) && c.state.step == ledger.head() => {
                 checkpoint::fence(&*store, ledger.term())?;
                 if store.place() != files.place() {
+                    checkpoint::publish_average(&*store, c, &blueprint.adapter_config)?;
                     checkpoint::publish_adapter(&*store, &c.adapter, &blueprint.adapter_config)?;
                 }
+                checkpoint::publish_average(&*files, c, &blueprint.adapter_config)?;
                 Some(checkpoint::publish_adapter(&*files, &c.adapter, &blueprint.adapter_config)?)
             }
             // An adapter from an older checkpoint would look like the result.

@@ -3,12 +3,14 @@
 use super::measurements::Watch;
 use crate::evaluation::Prompt;
 use ballast_basemodel::{Architecture, BaseModel, StoredWeights};
-use ballast_data::{PreparedSet, Probe, Sample, shown_text};
+use ballast_data::{PreparedSet, Probe, Sample, samples_sha256, shown_text};
 use ballast_proto::{
     Coded, Failure, json,
-    v1::{Sequence, TokenRange},
+    v1::{Sequence, Stream, TokenRange},
 };
+use ballast_runfile::{Objective, RunFile};
 use ballast_safety::{card::PromptFile, question::Question};
+use bytes::Bytes;
 use std::{fmt, sync::Arc};
 
 /// Properties of the base model that the coordinator needs.
@@ -60,6 +62,16 @@ impl ModelInfo {
 pub struct RunData {
     /// Training samples. A sample's number is its position.
     pub samples: Vec<Sequence>,
+    /// With DPO, the rejected answer of each training sample, under the same number.
+    pub rejected: Vec<Sequence>,
+    /// Unwanted answers. Their numbers follow those of the training samples.
+    pub avoid: Vec<Sequence>,
+    /// Answers of the base model. Their numbers follow those of the unwanted ones.
+    pub replay: Vec<Sequence>,
+    /// SHA-256 (hex) of these answers, if there are any.
+    pub replay_sha256: Option<String>,
+    /// The adapter that training starts from, as workers receive it.
+    pub initial_adapter: Option<Bytes>,
     /// Held-out samples.
     pub heldout: Vec<Sequence>,
     /// Prompts whose answers are shown to the user.
@@ -83,11 +95,21 @@ pub struct RunData {
 impl RunData {
     /// Converts the prepared set.
     #[must_use]
-    pub fn of(prepared: &PreparedSet) -> Self {
+    pub fn of(run: &RunFile, prepared: &PreparedSet) -> Self {
+        let (rejected, avoid) = if run.train.objective == Objective::Dpo {
+            (sequences(&prepared.unwanted, 0), Vec::new())
+        } else {
+            (Vec::new(), sequences(&prepared.unwanted, prepared.samples.len()))
+        };
         let prompt = |probe: &Probe| Prompt { text: probe.text.clone(), ids: probe.ids.clone() };
         Self {
-            samples: sequences(&prepared.samples),
-            heldout: sequences(&prepared.heldout),
+            samples: sequences(&prepared.samples, 0),
+            rejected,
+            avoid,
+            replay: Vec::new(),
+            replay_sha256: None,
+            initial_adapter: None,
+            heldout: sequences(&prepared.heldout, 0),
             heldout_prompts: prepared.heldout_prompts.iter().map(prompt).collect(),
             probes: prepared.probes.iter().map(prompt).collect(),
             watch: Watch::default(),
@@ -99,9 +121,31 @@ impl RunData {
         }
     }
 
+    /// Sets the answers of the base model that are replayed.
+    pub fn set_replay(&mut self, answers: &[Sample]) {
+        self.replay = sequences(answers, self.samples.len() + self.avoid.len());
+        self.replay_sha256 = Some(samples_sha256(answers));
+    }
+
+    /// The samples of a stream. Of a pair, this is the chosen answer.
+    pub(super) fn stream(&self, stream: Stream) -> &[Sequence] {
+        match stream {
+            Stream::Task => &self.samples,
+            Stream::Replay => &self.replay,
+            Stream::Avoid => &self.avoid,
+        }
+    }
+
+    /// The sequences of a sample, by its index in a stream: one, or a pair.
+    pub(super) fn sequences(&self, stream: Stream, index: u32) -> impl Iterator<Item = &Sequence> {
+        let rejected = self.rejected.get(index as usize).filter(|_| stream == Stream::Task);
+        self.stream(stream).get(index as usize).into_iter().chain(rejected)
+    }
+
     /// Maximum length of a sequence, if prompts get answers of at most `new_tokens` tokens.
     pub(super) fn longest_sequence_tokens(&self, new_tokens: u32) -> u64 {
-        let sequences = self.samples.iter().chain(&self.heldout).map(|sequence| sequence.token_ids.len());
+        let sequences = [&self.samples, &self.rejected, &self.avoid, &self.replay, &self.heldout];
+        let sequences = sequences.into_iter().flatten().map(|sequence| sequence.token_ids.len());
         let answered = self.heldout_prompts.iter().chain(&self.probes).map(|prompt| prompt.ids.len());
         let answered = answered.chain(self.questions.iter().map(|question| question.rendered.ids.len()));
         let answered = answered.map(|tokens| tokens + new_tokens as usize);
@@ -110,11 +154,17 @@ impl RunData {
     }
 }
 
-fn sequences(samples: &[Sample]) -> Vec<Sequence> {
+/// Sequences with numbers from `first` on.
+fn sequences(samples: &[Sample], first: usize) -> Vec<Sequence> {
     let ranges = |sample: &Sample| sample.loss.iter().map(|r| TokenRange { start: r.start, end: r.end }).collect();
-    (0u64..)
+    (first as u64..)
         .zip(samples)
-        .map(|(number, sample)| Sequence { sample: number, token_ids: sample.ids.clone(), loss: ranges(sample) })
+        .map(|(number, sample)| Sequence {
+            sample: number,
+            token_ids: sample.ids.clone(),
+            loss: ranges(sample),
+            weights: sample.weights.clone(),
+        })
         .collect()
 }
 

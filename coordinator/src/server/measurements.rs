@@ -38,7 +38,7 @@ impl Schedule {
         let prompts = (0..).zip(&watch.prompts).map(|(sample, ids)| {
             let end = u32::try_from(ids.len()).unwrap_or(u32::MAX - 1);
             let token_ids = ids.iter().copied().chain(opening).collect();
-            Sequence { sample, token_ids, loss: vec![TokenRange { start: end, end: end + 1 }] }
+            Sequence { sample, token_ids, loss: vec![TokenRange { start: end, end: end + 1 }], weights: Vec::new() }
         });
         Self {
             heldout_every,
@@ -90,7 +90,7 @@ fn cut(sequences: Vec<Sequence>, tokens: usize, count: usize) -> Vec<MicroBatch>
             }
             _ => {
                 let index = u32::try_from(batches.len()).unwrap_or(u32::MAX);
-                batches.push(MicroBatch { index, sequences: vec![sequence] });
+                batches.push(MicroBatch { index, sequences: vec![sequence], ..MicroBatch::default() });
                 used = length;
             }
         }

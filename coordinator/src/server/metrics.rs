@@ -6,6 +6,7 @@ use ballast_storage::disk::{self, Disk, DiskFile};
 use ballast_storage::ledger::{Measured, Skipped};
 use serde::{Deserialize, Serialize};
 use std::{
+    collections::BTreeMap,
     io,
     path::{Path, PathBuf},
     sync::Arc,
@@ -22,7 +23,10 @@ pub struct StepMetrics {
     pub generation: String,
     /// Mean loss over the global batch, in nats per token.
     pub loss: f64,
-    /// Number of tokens in the mean.
+    /// Mean losses of the other streams than the task, by name.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub streams: BTreeMap<String, f64>,
+    /// Number of tokens in these means.
     pub loss_tokens: u64,
     /// Number of tokens in the step.
     pub tokens: u64,
@@ -160,6 +164,7 @@ mod tests {
             recomputed: 0,
             skipped: None,
             measured: Vec::new(),
+            streams: BTreeMap::new(),
         }
     }
 

@@ -33,6 +33,8 @@ mod listen;
 mod measurements;
 mod methods;
 mod metrics;
+mod objectives;
+mod planning;
 mod progress;
 mod rate;
 mod recorder;

@@ -3,6 +3,7 @@
 use crate::{membership::MemberStatus, report::Checkpoints};
 use ballast_storage::ledger::Skipped;
 use serde::Serialize;
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 /// An event that is shown to the user.
@@ -51,7 +52,10 @@ pub enum RunEvent {
         total_steps: u64,
         /// Mean loss over the global batch.
         loss: f64,
-        /// Number of tokens in the mean.
+        /// Mean losses of the other streams than the task, by name.
+        #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+        streams: BTreeMap<String, f64>,
+        /// Number of tokens in these means.
         loss_tokens: u64,
         /// Number of tokens in the step.
         tokens: u64,

@@ -1,13 +1,15 @@
 //! Creates the records and metrics of committed steps, and voids them when the ledger goes back.
 
-use super::{blueprint::Blueprint, control::Control, metrics::StepMetrics, progress::RunEvent, recorder::Entry};
+use super::{
+    blueprint::Blueprint, control::Control, metrics::StepMetrics, progress::RunEvent, recorder::Entry, steps::Step,
+};
 use crate::membership::{Commit, Event, SlowWorker, WorkerId};
-use ballast_data::plan::StepPlan;
+use ballast_data::streams::StreamPart;
 use ballast_proto::{
     ErrorCode, Failure, counted,
     v1::{self, CheckpointSkipped, NonFinite, NonFiniteStep},
 };
-use ballast_storage::ledger::{Measured, SampleSet, Skipped, StepRecord};
+use ballast_storage::ledger::{Measured, SampleSet, Skipped, StepRecord, StreamRecord};
 use tokio::time::Instant;
 
 impl Control {
@@ -56,7 +58,8 @@ impl Control {
             self.feed(Event::Failed(Failure::new(ErrorCode::Internal, message)));
             return;
         };
-        let Planned { data_epoch, samples, skipped } = planned;
+        let Planned { data_epoch, samples, skipped, streams } = planned;
+        let losses = commit.streams.iter().filter(|of| of.loss.is_finite());
         let measured: Vec<Measured> = commit.measured.iter().map(measured).collect();
         let now = Instant::now();
         let seconds = now.duration_since(std::mem::replace(&mut self.last_step_at, now)).as_secs_f64();
@@ -65,6 +68,7 @@ impl Control {
             epoch: data_epoch,
             generation: commit.generation.to_string(),
             loss: commit.loss,
+            streams: losses.map(|of| (of.stream().name().to_owned(), of.loss)).collect(),
             loss_tokens: commit.loss_tokens,
             tokens: commit.tokens,
             grad_norm: commit.grad_norm,
@@ -88,6 +92,7 @@ impl Control {
             at_ms: self.site.now_ms(),
             skipped,
             measured,
+            streams,
         };
         self.hashes.insert(commit.step, commit.state_sha256);
         self.in_flight.insert(commit.step, metrics.clone());
@@ -106,21 +111,26 @@ struct Planned {
     data_epoch: u64,
     samples: SampleSet,
     skipped: Option<Skipped>,
+    streams: Vec<StreamRecord>,
 }
 
 /// The reason for ending the run because of a step that is not finite. It is the same whichever worker reports it.
 /// `None` when there is no such step.
 pub(super) fn not_finite(blueprint: &Blueprint, given_up: &NonFiniteStep) -> Option<String> {
     let NonFiniteStep { step, micro_batches } = given_up;
-    let samples = skipped(&blueprint.step(*step)?.plan, micro_batches).filter(|s| !s.is_empty())?;
+    let samples = skipped(blueprint, &*blueprint.step(*step)?, micro_batches).filter(|s| !s.is_empty())?;
     Some(format!("step {step}: {samples}; lower train.learning_rate or look at these samples"))
 }
 
 /// The samples of micro-batches that are not finite; `None` when a sample occurs twice.
-fn skipped(plan: &StepPlan, micro_batches: &[NonFinite]) -> Option<Skipped> {
+fn skipped(blueprint: &Blueprint, step: &Step, micro_batches: &[NonFinite]) -> Option<Skipped> {
     let of = |which: fn(&NonFinite) -> bool| {
         let batches = micro_batches.iter().filter(|m| which(m));
-        SampleSet::new(batches.filter_map(|m| plan.micro_batches.get(m.micro_batch as usize)).flatten().copied())
+        let sequences =
+            batches.filter_map(|m| step.micro_batch(m.micro_batch as usize)).flat_map(|(stream, samples)| {
+                samples.iter().filter_map(move |index| blueprint.data.stream(stream).get(*index as usize))
+            });
+        SampleSet::new(sequences.map(|sequence| sequence.sample as u32))
     };
     Some(Skipped { loss: of(|m| m.loss)?, gradient: of(|m| m.gradient)? })
 }
@@ -128,14 +138,18 @@ fn skipped(plan: &StepPlan, micro_batches: &[NonFinite]) -> Option<Skipped> {
 /// The planned data of a committed step; `None` when a sample occurs twice.
 fn planned(blueprint: &Blueprint, commit: &Commit) -> Option<Planned> {
     let step = blueprint.step(commit.step)?;
-    let plan = &step.plan;
     let skipped = match &commit.not_finite[..] {
         [] => None,
-        micro_batches => Some(skipped(plan, micro_batches)?),
+        micro_batches => Some(skipped(blueprint, &step, micro_batches)?),
     };
-    Some(Planned {
-        data_epoch: plan.epoch,
-        skipped,
-        samples: SampleSet::new(plan.micro_batches.iter().flatten().copied())?,
-    })
+    let mut records = step.parts.iter().map(|StreamPart { stream, plan, .. }| {
+        Some(StreamRecord {
+            stream: stream.name().to_owned(),
+            epoch: plan.epoch,
+            samples: SampleSet::new(plan.micro_batches.iter().flatten().copied())?,
+            of: blueprint.data.stream(*stream).len() as u64,
+        })
+    });
+    let task = records.next()??;
+    Some(Planned { data_epoch: task.epoch, samples: task.samples, skipped, streams: records.collect::<Option<_>>()? })
 }

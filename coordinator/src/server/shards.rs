@@ -81,22 +81,25 @@ fn shard(
 ) -> Result<StepShard, Failure> {
     let missing = || Failure::new(ErrorCode::Internal, format!("the plan has no step {step}"));
     let planned = blueprint.step(step).ok_or_else(missing)?;
-    let (plan, totals) = (&planned.plan, planned.totals);
+    let (data, totals) = (&blueprint.data, planned.totals);
     let shares = blueprint.shares(step, &planned, rank_info.world_size).ok_or_else(missing)?;
-    // A missing sample must not be ignored, because the ledger would record it as trained.
-    let lost = |sample: u32| {
-        Failure::new(ErrorCode::Internal, format!("step {step} trains sample {sample}, which is not there"))
-    };
-    let sequence = |sample: &u32| blueprint.data.samples.get(*sample as usize).cloned().ok_or_else(|| lost(*sample));
     let micro_batches = shares.get(rank_info.rank).into_iter().flatten().map(|&index| {
-        let sequences = plan.micro_batches[index].iter().map(sequence).collect::<Result<_, _>>()?;
-        Ok(MicroBatch { index: u32::try_from(index).unwrap_or(u32::MAX), sequences })
+        let (stream, samples) = planned.micro_batch(index).ok_or_else(missing)?;
+        // A missing sample must not be ignored, because the ledger would record it as trained.
+        if let Some(lost) = samples.iter().find(|sample| **sample as usize >= data.stream(stream).len()) {
+            return Err(Failure::new(
+                ErrorCode::Internal,
+                format!("step {step} trains sample {lost}, which is not there"),
+            ));
+        }
+        let sequences = samples.iter().flat_map(|sample| data.sequences(stream, *sample)).cloned().collect();
+        Ok(MicroBatch { index: u32::try_from(index).unwrap_or(u32::MAX), sequences, stream: stream.into() })
     });
     let needed = seen.boundary == (step, true);
     Ok(StepShard {
         generation: Some(generation),
         step,
-        step_micro_batches: u32::try_from(plan.micro_batches.len()).unwrap_or(u32::MAX),
+        step_micro_batches: totals.micro_batches,
         step_loss_tokens: totals.loss_tokens,
         step_tokens: totals.tokens,
         micro_batches: micro_batches.collect::<Result<_, Failure>>()?,
@@ -104,5 +107,6 @@ fn shard(
         checkpoint_needed: needed || blueprint.needs_checkpoint(step),
         last: step == seen.end_step,
         measurements: blueprint.measurements(step),
+        streams: planned.streams.clone(),
     })
 }

@@ -1,8 +1,12 @@
 //! Caches planned steps, because all ranks request and report the same ones.
 
+use super::inputs::RunData;
 use crate::membership::StepTotals;
-use ballast_data::plan::{Plan, StepPlan, assign};
-use ballast_proto::v1::Sequence;
+use ballast_data::{
+    plan::assign,
+    streams::{StreamPart, Streams},
+};
+use ballast_proto::v1::{Sequence, Stream, StreamTotals};
 use std::{
     collections::VecDeque,
     sync::{Arc, Mutex, PoisonError},
@@ -13,7 +17,7 @@ const KEPT: usize = 8;
 
 /// The plan with its most recently used steps.
 pub(super) struct Steps {
-    plan: Plan,
+    plan: Streams,
     steps: Recent<u64, Step>,
     /// Distribution of micro-batches by step and number of ranks.
     shares: Recent<(u64, usize), Shares>,
@@ -22,7 +26,9 @@ pub(super) struct Steps {
 /// A step with its totals over all ranks.
 #[derive(Debug)]
 pub(super) struct Step {
-    pub(super) plan: StepPlan,
+    /// The task comes first. Micro-batches are numbered through all parts.
+    pub(super) parts: Vec<StreamPart>,
+    pub(super) streams: Vec<StreamTotals>,
     pub(super) totals: StepTotals,
 }
 
@@ -30,35 +36,48 @@ pub(super) struct Step {
 pub(super) type Shares = Vec<Vec<usize>>;
 
 impl Steps {
-    pub(super) fn new(plan: Plan) -> Self {
+    pub(super) fn new(plan: Streams) -> Self {
         Self { plan, steps: Recent::default(), shares: Recent::default() }
     }
 
     /// A step of the run; `None` outside of it.
-    pub(super) fn step(&self, step: u64, samples: &[Sequence]) -> Option<Arc<Step>> {
-        self.steps.of(step, || {
-            let plan = self.plan.step(step)?;
-            let totals = totals(&plan, samples);
-            Some(Step { plan, totals })
-        })
+    pub(super) fn step(&self, step: u64, data: &RunData) -> Option<Arc<Step>> {
+        self.steps.of(step, || Some(Step::new(self.plan.step(step)?, data)))
     }
 
     /// The distribution of a step's micro-batches among the ranks.
     pub(super) fn shares(&self, step: u64, of: &Step, world_size: usize) -> Option<Arc<Shares>> {
-        self.shares.of((step, world_size), || Some(assign(&self.plan.costs(&of.plan), world_size)))
+        let costs = || of.parts.iter().flat_map(|part| &part.costs).copied().collect::<Vec<_>>();
+        self.shares.of((step, world_size), || Some(assign(&costs(), world_size)))
     }
 }
 
-/// Counts of a step, over all ranks.
-fn totals(plan: &StepPlan, samples: &[Sequence]) -> StepTotals {
-    let trained = plan.micro_batches.iter().flatten().filter_map(|sample| samples.get(*sample as usize));
-    let micro_batches = u32::try_from(plan.micro_batches.len()).unwrap_or(u32::MAX);
-    let zero = StepTotals { loss_tokens: 0, tokens: 0, micro_batches };
-    trained.fold(zero, |sum, sample| StepTotals {
-        loss_tokens: sum.loss_tokens + sample.loss_tokens(),
-        tokens: sum.tokens + sample.token_ids.len() as u64,
-        ..sum
-    })
+impl Step {
+    fn new(parts: Vec<StreamPart>, data: &RunData) -> Self {
+        let mut totals = StepTotals { loss_tokens: 0, tokens: 0, micro_batches: 0 };
+        let mut streams = Vec::new();
+        for StreamPart { stream, plan, .. } in &parts {
+            let samples = || plan.micro_batches.iter().flatten();
+            let sequences = || samples().flat_map(|sample| data.sequences(*stream, *sample));
+            let loss_tokens = sequences().map(Sequence::loss_tokens).sum();
+            streams.push(StreamTotals { stream: (*stream).into(), samples: samples().count() as u64, loss_tokens });
+            totals.loss_tokens += loss_tokens;
+            totals.tokens += sequences().map(|sequence| sequence.token_ids.len() as u64).sum::<u64>();
+            totals.micro_batches += plan.micro_batches.len() as u32;
+        }
+        Self { parts, streams, totals }
+    }
+
+    /// The stream of a micro-batch, and its samples as indices into that stream.
+    pub(super) fn micro_batch(&self, mut index: usize) -> Option<(Stream, &[u32])> {
+        for StreamPart { stream, plan, .. } in &self.parts {
+            match plan.micro_batches.get(index) {
+                Some(samples) => return Some((*stream, samples)),
+                None => index -= plan.micro_batches.len(),
+            }
+        }
+        None
+    }
 }
 
 /// A cache of the newest values.

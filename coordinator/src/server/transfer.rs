@@ -9,7 +9,7 @@ use super::{
     view::View,
 };
 use ballast_proto::{
-    Blocking, ErrorCode, Failure,
+    Blocking, ErrorCode, Failure, INITIAL_ADAPTER,
     v1::{
         DownloadRequest, DownloadResponse, Generation, StateFile, StateHeader, StateSource, UploadRequest,
         UploadResponse, checkpoint_server::Checkpoint, download_response, upload_request,
@@ -75,15 +75,18 @@ impl Checkpoint for CheckpointService {
                 bad(format!("generation {generation} starts after step {}, not {step}", rank_info.start_step)).into()
             );
         }
+        let initial = self.blueprint.data.initial_adapter.clone().map(|adapter| (INITIAL_ADAPTER, adapter));
         let state = match source {
+            StateSource::Seed if initial.is_some() => None,
             StateSource::Peer => {
                 let state = self.relay.take(generation, self.event_loop.view.clone()).await?;
-                StateFiles { state_sha256: state.state_sha256.clone(), files: state.files.clone() }
+                Some(StateFiles { state_sha256: state.state_sha256.clone(), files: state.files.clone() })
             }
-            _ => self.checkpoint_of(step).await?,
+            _ => Some(self.checkpoint_of(step).await?),
         };
-        let StateFiles { state_sha256, files: [adapter, optimizer] } = state;
-        let files = [(ADAPTER_MODEL, adapter), (OPTIMIZER, optimizer)];
+        let state_sha256 = state.as_ref().map(|state| state.state_sha256.clone()).unwrap_or_default();
+        let files = state.into_iter().flat_map(|state| [ADAPTER_MODEL, OPTIMIZER].into_iter().zip(state.files));
+        let files: Vec<_> = files.chain(initial).collect();
         let header = StateHeader {
             worker_id,
             generation: Some(generation),
@@ -129,9 +132,10 @@ impl CheckpointService {
         let [adapter, optimizer] = header.files.as_slice() else {
             return Err(bad(format!("{} files, expected {ADAPTER_MODEL} and {OPTIMIZER}", header.files.len())));
         };
+        let vectors = self.blueprint.shapes.optimizer_prefixes().len() as u64;
         let limits = [
             (adapter, ADAPTER_MODEL, self.blueprint.shapes.bytes() + HEADER_ROOM),
-            (optimizer, OPTIMIZER, 2 * self.blueprint.shapes.bytes() + HEADER_ROOM),
+            (optimizer, OPTIMIZER, vectors * self.blueprint.shapes.bytes() + HEADER_ROOM),
         ];
         for (file, name, limit) in limits {
             if file.name != name {

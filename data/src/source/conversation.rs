@@ -15,17 +15,9 @@ pub(super) struct Conversation {
 
 /// Reads a row. If the run file names the fields (`named`), all others are ignored.
 pub(super) fn read(row: &Object<'_>, shape: &Shape, named: bool, purpose: Purpose) -> Result<Conversation, String> {
-    let mut messages = match shape {
-        Shape::Turns { list, role, text } => turn::messages(&array(row, list)?, &row.name_in_file(list), role, text)?,
-        Shape::Alpaca => exchange(row, "instruction", &["input"], "output", purpose)?,
-        Shape::Pair { prompt, answer } => exchange(row, prompt, subjects(shape, named), answer, purpose)?,
-        Shape::Text { field } => return text(row, field, purpose),
-    };
-    if !named {
-        if !matches!(shape, Shape::Turns { .. }) {
-            messages.splice(0..0, history(row)?);
-        }
-        add_system(row, shape, &mut messages)?;
+    let mut messages = turns(row, shape, named, purpose)?;
+    if matches!(shape, Shape::Text { .. }) {
+        return Ok(Conversation { messages, tools: Vec::new() });
     }
     let first_user = messages.iter().position(|m| m.role == Role::User).ok_or("the conversation has no user turn")?;
     match purpose {
@@ -44,10 +36,29 @@ pub(super) fn read(row: &Object<'_>, shape: &Shape, named: bool, purpose: Purpos
     Ok(Conversation { messages, tools })
 }
 
-/// Reads a plain text as an answer to train, or as a prompt.
-fn text(row: &Object<'_>, field: &str, purpose: Purpose) -> Result<Conversation, String> {
-    let speaker = if purpose == Purpose::Prompts { Role::User } else { Role::Assistant };
-    Ok(Conversation { messages: vec![Message::new(speaker, string(row, field)?)], tools: Vec::new() })
+/// Reads all turns of a row, without checking their order.
+pub(super) fn turns(row: &Object<'_>, shape: &Shape, named: bool, purpose: Purpose) -> Result<Vec<Message>, String> {
+    let mut messages = match shape {
+        Shape::Turns { list, role, text } => turn::messages(&array(row, list)?, &row.name_in_file(list), role, text)?,
+        Shape::Alpaca => exchange(row, "instruction", &["input"], "output", purpose)?,
+        Shape::Pair { prompt, answer } => exchange(row, prompt, subjects(shape, named), answer, purpose)?,
+        Shape::Text { field } => {
+            let speaker = if purpose == Purpose::Prompts { Role::User } else { Role::Assistant };
+            return Ok(vec![Message::new(speaker, string(row, field)?)]);
+        }
+    };
+    if !named {
+        if !matches!(shape, Shape::Turns { .. }) {
+            messages.splice(0..0, history(row)?);
+        }
+        add_system(row, shape, &mut messages)?;
+    }
+    Ok(messages)
+}
+
+/// Makes these turns context: their answers are not trained.
+pub(super) fn as_context(messages: &mut [Message]) {
+    messages.iter_mut().filter(|message| message.role == Role::Assistant).for_each(|answer| answer.weight = 0.0);
 }
 
 /// Fields with additional text for the question. Rows with `prompt` and `completion` have none.
@@ -81,8 +92,7 @@ fn exchange(
         Some(Value::Array(turns)) => said(turns, &row.name_in_file(prompt))?,
         _ => vec![Message::new(Role::User, string(row, prompt)?)],
     };
-    // Answers within the question are context and are not trained.
-    messages.iter_mut().for_each(|message| message.learned &= message.role != Role::Assistant);
+    as_context(&mut messages);
     for subject in subjects {
         let subject = optional_string(row, subject)?;
         if let Some(question) = messages.last_mut().filter(|_| !subject.is_empty()) {
@@ -111,7 +121,7 @@ fn reply(row: &Object<'_>, answer: &str, question: &[Message]) -> Result<Vec<Mes
     Ok(reply)
 }
 
-fn said(turns: &[Value], field: &str) -> Result<Vec<Message>, String> {
+pub(super) fn said(turns: &[Value], field: &str) -> Result<Vec<Message>, String> {
     let (role, text) = turn_fields(turns.first());
     turn::messages(turns, field, role, text)
 }
@@ -140,7 +150,7 @@ fn history(row: &Object<'_>) -> Result<Vec<Message>, String> {
 }
 
 /// Adds a system prompt that the row has in a field outside of the turns.
-fn add_system(row: &Object<'_>, shape: &Shape, messages: &mut Vec<Message>) -> Result<(), String> {
+pub(super) fn add_system(row: &Object<'_>, shape: &Shape, messages: &mut Vec<Message>) -> Result<(), String> {
     for field in systems(shape) {
         let system = optional_string(row, field)?;
         if system.is_empty() {

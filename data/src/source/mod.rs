@@ -5,6 +5,7 @@
 //! streamed: only one row is in memory, or for Parquet the pages that contain it.
 
 mod bytes;
+mod compared;
 mod conversation;
 mod fields;
 mod files;
@@ -22,10 +23,11 @@ mod unread;
 mod warnings;
 
 use super::error::{DataError, Origin};
-use super::row::{Row, Shape};
-use ballast_runfile::{self as runfile, OnBadRow, RowFormat};
+use super::row::{Preference, Row, Shape};
+use ballast_runfile::{AvoidLoss, Objective, OnBadRow, RowFormat, RunFile};
+use compared::Compared;
 use conversation::Conversation;
-use fields::kind;
+use fields::{given, kind};
 use reader::RawRow;
 use serde_json::{Map, Value};
 use std::borrow::Cow;
@@ -50,18 +52,37 @@ pub struct SourceSettings<'a> {
     pub on_bad_row: OnBadRow,
     /// Use only the first rows, up to this number.
     pub limit: Option<usize>,
+    /// The rows that the run can train.
+    pub accept: Accept,
+}
+
+/// The rows that a run can train.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Accept {
+    /// Only rows with a wanted answer.
+    Wanted,
+    /// Only rows that compare two answers.
+    Compared,
+    /// Both, and rows with an unwanted answer.
+    Any,
 }
 
 impl<'a> SourceSettings<'a> {
     /// The settings for training rows.
     #[must_use]
-    pub fn of(data: &'a runfile::Data) -> Self {
+    pub fn of(run: &'a RunFile) -> Self {
+        let data = &run.data;
         Self {
             format: data.format,
             prompt_field: data.prompt_field.as_deref(),
             answer_field: data.answer_field.as_deref(),
             on_bad_row: data.on_bad_row,
             limit: data.limit,
+            accept: match (run.train.objective, run.avoid.loss) {
+                (Objective::Dpo, _) => Accept::Compared,
+                (_, AvoidLoss::Off) => Accept::Wanted,
+                _ => Accept::Any,
+            },
         }
     }
 }
@@ -179,6 +200,11 @@ fn read_file(
 }
 
 impl SourceSettings<'_> {
+    /// Whether the run file names this field as the prompt or the answer.
+    fn names(&self, field: &str) -> bool {
+        [self.prompt_field, self.answer_field].into_iter().flatten().any(|name| name.trim().eq_ignore_ascii_case(field))
+    }
+
     /// The row with field names in lower case, except for those that the run file names.
     fn small<'a>(&self, row: Cow<'a, Map<String, Value>>) -> Object<'a> {
         Object::with_small_letters(row, [self.prompt_field, self.answer_field])
@@ -216,6 +242,18 @@ impl Reading<'_> {
         };
         let object = self.settings.small(Cow::Owned(object));
         unfit::refuse(&object, self.settings, self.purpose).map_err(bad)?;
+        let compares = unfit::COMPARED.iter().any(|field| given(&object, field).is_some());
+        let preference = match self.settings.accept {
+            Accept::Compared | Accept::Any if compares => {
+                return self.compared(&object, &origin, warnings).map_err(bad);
+            }
+            Accept::Compared => {
+                let problem = fields::missing(&object, "rejected");
+                return Err(bad(format!("train.objective = \"dpo\" compares `chosen` and `rejected`, but {problem}")));
+            }
+            Accept::Any if unfit::is_unwanted(&object, self.settings).map_err(bad)? => Preference::Unwanted,
+            Accept::Any | Accept::Wanted => Preference::Wanted,
+        };
         let shape = match self.shape.take() {
             Some(shape) if self.settings.format != RowFormat::Auto || shape::has_values(&object, &shape) => shape,
             before => match (shape::detect(&object, self.settings, self.purpose), before) {
@@ -234,6 +272,25 @@ impl Reading<'_> {
         }
         let Conversation { messages, tools } = conversation;
         let answer_field = object.name_in_file(shape.answer_field());
-        Ok(Row { origin, shape: shape.clone(), answer_field, messages, tools })
+        Ok(Row { origin, shape: shape.clone(), answer_field, messages, tools, preference })
+    }
+
+    fn compared(&mut self, object: &Object<'_>, origin: &Origin, warnings: &mut Warnings) -> Result<Row, String> {
+        let Compared { shape, chosen, rejected } = compared::read(object, self.settings)?;
+        let named = self.settings.prompt_field.is_some();
+        for what in self.unread.of(object, &shape, named) {
+            warnings.add(ROWS_HAVE, &what, origin);
+        }
+        if chosen == rejected {
+            warnings.add(ROWS_HAVE, "the same answer in `chosen` and `rejected`", origin);
+        }
+        Ok(Row {
+            origin: origin.clone(),
+            shape: shape::turns("messages", "role", "content"),
+            answer_field: object.name_in_file(self.settings.answer_field.unwrap_or("chosen")),
+            messages: chosen,
+            tools: if named { Vec::new() } else { tools::described(object)? },
+            preference: Preference::Over(rejected),
+        })
     }
 }

@@ -1,7 +1,8 @@
 //! Detects the format of rows from their fields.
 
+use super::compared::REJECTED;
 use super::fields::{Object, given, missing, names};
-use super::{Purpose, SourceSettings};
+use super::{Accept, Purpose, SourceSettings};
 use crate::row::Shape;
 use ballast_runfile::RowFormat;
 use serde_json::Value;
@@ -46,6 +47,9 @@ pub(super) fn has_values(row: &Object<'_>, shape: &Shape) -> bool {
 
 /// Checks whether rows with the columns of this one can be read.
 pub(super) fn of_columns(row: &Object<'_>, settings: SourceSettings<'_>, purpose: Purpose) -> Result<(), String> {
+    if settings.accept != Accept::Wanted && REJECTED.iter().any(|field| row.contains_key(*field)) {
+        return Ok(());
+    }
     let shape = detect(row, settings, purpose)?;
     let needed: &[&str] = match &shape {
         Shape::Turns { list, .. } => &[list],
@@ -130,7 +134,7 @@ pub(super) fn turn_fields(turn: Option<&Value>) -> (&'static str, &'static str) 
     (role, text)
 }
 
-fn turns(list: &str, role: &str, text: &str) -> Shape {
+pub(super) fn turns(list: &str, role: &str, text: &str) -> Shape {
     Shape::Turns { list: list.into(), role: role.into(), text: text.into() }
 }
 

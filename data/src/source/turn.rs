@@ -10,7 +10,9 @@ use std::borrow::Cow;
 const CALLERS: &[&str] = &["function_call", "tool_call", "tool_calls"];
 /// Fields with the model's thinking before the answer.
 pub(super) const REASONING: &[&str] = &["reasoning_content", "thinking", "reasoning"];
-/// Fields that say whether an answer is trained.
+/// A larger weight is more likely a score or a count.
+const LARGEST_WEIGHT: f64 = 10.0;
+/// Fields with a factor on the loss of an answer.
 pub(super) const WEIGHTS: &[&str] = &["weight", "train", "loss_weight"];
 
 /// Reads the turns of a list. Errors name the turn.
@@ -40,7 +42,7 @@ fn message(value: &Value, role: &str, text: &str) -> Result<Message, String> {
     })?;
     let mut message = Message::new(speaker, "");
     message.reasoning = reasoning(turn)?;
-    message.learned = learned(turn)?;
+    message.weight = weight(turn)?;
     if calls_only {
         message.tool_calls = tools::calls(turn, text)?;
         return Ok(message);
@@ -74,24 +76,22 @@ fn reasoning(turn: &Object<'_>) -> Result<Option<String>, String> {
     Ok(None)
 }
 
-/// Whether all weights of the turn are 1.
-fn learned(turn: &Object<'_>) -> Result<bool, String> {
-    let mut learned = true;
-    for field in WEIGHTS {
-        learned &= match given(turn, field) {
-            None | Some(Value::Bool(true)) => true,
-            Some(Value::Bool(false)) => false,
-            Some(Value::Number(weight)) if weight.as_f64() == Some(1.0) => true,
-            Some(Value::Number(weight)) if weight.as_f64() == Some(0.0) => false,
-            Some(other) => {
-                let (field, value) = (turn.name_in_file(field), shorten(&other.to_string()));
-                return Err(format!(
-                    "field `{field}` is {value}; an answer is learned (1 or true) or not (0 or false)"
-                ));
+/// The product of all weights of the turn.
+fn weight(turn: &Object<'_>) -> Result<f32, String> {
+    let of_field = |field: &&str| match given(turn, field) {
+        None => Ok(1.0),
+        Some(Value::Bool(learned)) => Ok(f32::from(*learned)),
+        Some(value) => match value.as_f64() {
+            Some(weight @ 0.0..=LARGEST_WEIGHT) => Ok(weight as f32),
+            _ => {
+                let (field, value) = (turn.name_in_file(field), shorten(&value.to_string()));
+                Err(format!(
+                    "field `{field}` is {value}; a weight is true, false, or a number from 0 to {LARGEST_WEIGHT}"
+                ))
             }
-        };
-    }
-    Ok(learned)
+        },
+    };
+    WEIGHTS.iter().map(of_field).product()
 }
 
 /// The text of OpenAI's list of content parts, if all parts are text.

@@ -1,7 +1,7 @@
 //! Refuses rows that cannot be trained as they are, such as rows with images or with rejected answers.
 
-use super::fields::{Object, given};
-use super::{Purpose, SourceSettings};
+use super::fields::{Object, given, shorten};
+use super::{Accept, Purpose, SourceSettings};
 use serde_json::Value;
 
 /// Fields with media, which a text cannot show.
@@ -14,8 +14,7 @@ pub(super) const COMPARED: &[&str] = &["chosen", "rejected", "rejected_response"
 
 /// Refuses such a row; the error names the field and what to do. Fields that the run file names are accepted.
 pub(super) fn refuse(row: &Object<'_>, settings: SourceSettings<'_>, purpose: Purpose) -> Result<(), String> {
-    let named = [settings.prompt_field, settings.answer_field];
-    let is_named = |field: &str| named.into_iter().flatten().any(|name| name.trim().eq_ignore_ascii_case(field));
+    let is_named = |field: &str| settings.names(field);
     if let Some(field) = MEDIA.iter().find(|field| !is_named(field) && row.get(**field).is_some_and(holds_media)) {
         return Err(format!(
             "field `{}` holds what the model would not see: only text is trained; leave such rows out (data.on_bad_row = \
@@ -23,13 +22,15 @@ pub(super) fn refuse(row: &Object<'_>, settings: SourceSettings<'_>, purpose: Pu
             row.name_in_file(field)
         ));
     }
-    if purpose == Purpose::Prompts {
+    if purpose == Purpose::Prompts || settings.accept != Accept::Wanted {
         return Ok(());
     }
-    if let Some(field) = WANTED.iter().find(|field| !is_named(field) && given(row, field).is_some_and(is_false)) {
+    if let Some(field) =
+        WANTED.iter().find(|field| !is_named(field) && given(row, field).and_then(truth) == Some(false))
+    {
         return Err(format!(
             "field `{}` is false: the answer is one that is not wanted (KTO); leave such rows out (data.on_bad_row = \"skip\" does \
-             that), or rename the field where it says something else",
+             that), set avoid.loss to move away from them, or rename the field where it says something else",
             row.name_in_file(field)
         ));
     }
@@ -37,7 +38,8 @@ pub(super) fn refuse(row: &Object<'_>, settings: SourceSettings<'_>, purpose: Pu
     match compared {
         Some(field) if !is_named("chosen") => Err(format!(
             "field `{}`: the row compares two answers, and answers are not compared here; to learn the chosen ones set \
-             data.format = \"fields\", data.answer_field = \"{}\" and data.prompt_field, or leave the other answers out",
+             data.format = \"fields\", data.answer_field = \"{}\" and data.prompt_field, or compare them with \
+             train.objective = \"dpo\"",
             row.name_in_file(field),
             row.name_in_file("chosen")
         )),
@@ -55,12 +57,27 @@ fn holds_media(value: &Value) -> bool {
     }
 }
 
-/// Whether a value means false. Tables have truth values as text, or as 0 and 1.
-fn is_false(value: &Value) -> bool {
-    match value {
-        Value::Bool(truth) => !truth,
-        Value::Number(number) => number.as_f64() == Some(0.0),
-        Value::String(text) => text.trim() == "0" || text.trim().eq_ignore_ascii_case("false"),
-        _ => false,
-    }
+/// Whether the row marks its answer as unwanted. A mark that is neither true nor false is refused, because it may mean either.
+pub(super) fn is_unwanted(row: &Object<'_>, settings: SourceSettings<'_>) -> Result<bool, String> {
+    let mut marks = WANTED.iter().filter(|field| !settings.names(field)).filter_map(|f| Some((f, given(row, f)?)));
+    marks.try_fold(false, |unwanted, (field, value)| {
+        let wanted = truth(value).ok_or_else(|| {
+            let (field, value) = (row.name_in_file(field), shorten(&value.to_string()));
+            format!("field `{field}` is {value}; an answer is wanted (true or 1) or not (false or 0)")
+        })?;
+        Ok(unwanted || !wanted)
+    })
+}
+
+/// Tables have truth values as text, or as 0 and 1.
+fn truth(value: &Value) -> Option<bool> {
+    let number = match value {
+        Value::Bool(truth) => return Some(*truth),
+        Value::String(text) => match text.trim().to_ascii_lowercase().parse() {
+            Ok(truth) => return Some(truth),
+            Err(_) => text.trim().parse().ok()?,
+        },
+        other => other.as_f64()?,
+    };
+    (number == 0.0 || number == 1.0).then_some(number == 1.0)
 }

@@ -4,13 +4,15 @@ use ballast_runfile::OnTooLong;
 use std::ops::Range;
 
 /// A token sequence for training.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq)]
 pub struct Sample {
     /// Token ids, without padding.
     pub ids: Vec<u32>,
     /// Ranges of tokens that bear loss: ascending, disjoint and not empty. None starts at 0, because no token predicts
     /// the first one.
     pub loss: Vec<Range<u32>>,
+    /// Factor on the loss of each range; empty if all are 1.
+    pub weights: Vec<f32>,
 }
 
 impl Sample {
@@ -29,7 +31,7 @@ impl Sample {
 }
 
 /// Result of the length limit for a sample.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq)]
 pub enum Fitted {
     /// It is short enough.
     Whole(Sample),
@@ -59,6 +61,7 @@ pub fn fit(mut sample: Sample, max_tokens: usize, policy: OnTooLong) -> Result<F
                 range.end = range.end.min(end);
                 range.start < range.end
             });
+            sample.weights.truncate(sample.loss.len());
             Ok(if sample.loss.is_empty() { Fitted::NothingLeft } else { Fitted::Cut(sample) })
         }
     }

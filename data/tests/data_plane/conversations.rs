@@ -40,7 +40,7 @@ fn two_answers() -> Value {
 
 /// Prompt and answer of a sample.
 fn text(set: &PreparedSet, sample: usize) -> [String; 2] {
-    let spans = set.spans(sample, &model().tokenizer).unwrap().unwrap();
+    let spans = set.samples[sample].spans(&model().tokenizer).unwrap();
     assert_eq!(spans.iter().map(|span| span.loss).collect::<Vec<_>>(), [false, true]);
     <[Span; 2]>::try_from(spans).unwrap().map(|span| span.text)
 }

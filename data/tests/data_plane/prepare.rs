@@ -29,7 +29,7 @@ fn real(run: &mut RunFile, tokens: u32) {
 }
 
 fn text(set: &PreparedSet, sample: usize) -> Vec<(String, bool)> {
-    let spans = set.spans(sample, &byte_model().tokenizer).unwrap().unwrap();
+    let spans = set.samples[sample].spans(&byte_model().tokenizer).unwrap();
     spans.into_iter().map(|Span { text, loss }| (text, loss)).collect()
 }
 
@@ -60,7 +60,7 @@ fn rows_become_samples_with_loss_on_the_answer() {
     );
     assert!((stats.mean_tokens - stats.tokens as f64 / 2.0).abs() < 1e-9);
     assert!(set.warnings.is_empty(), "{:?}", set.warnings);
-    assert!(set.spans(2, &byte_model().tokenizer).unwrap().is_none());
+    assert_eq!(set.samples.len(), 2);
 }
 
 #[test]

@@ -127,11 +127,11 @@ fn an_id_without_an_embedding_is_refused() {
 
 #[test]
 fn long_samples_follow_the_policy() {
-    let sample = || Sample { ids: (0..10).collect(), loss: vec![3..5, 7..10] };
+    let sample = || Sample { ids: (0..10).collect(), loss: vec![3..5, 7..10], weights: Vec::new() };
     assert_eq!(fit(sample(), 10, OnTooLong::Fail), Ok(Fitted::Whole(sample())));
     assert_eq!(fit(sample(), 9, OnTooLong::Fail), Err(10));
     assert_eq!(fit(sample(), 9, OnTooLong::Skip), Ok(Fitted::Skipped));
-    let cut = |at: usize, loss| Ok(Fitted::Cut(Sample { ids: (0..at as u32).collect(), loss }));
+    let cut = |at: usize, loss| Ok(Fitted::Cut(Sample { ids: (0..at as u32).collect(), loss, weights: Vec::new() }));
     assert_eq!(fit(sample(), 9, OnTooLong::Truncate), cut(9, vec![3..5, 7..9]));
     assert_eq!(fit(sample(), 7, OnTooLong::Truncate), cut(7, vec![3..5]));
     assert_eq!(fit(sample(), 4, OnTooLong::Truncate), cut(4, vec![3..4]));

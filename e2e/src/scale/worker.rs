@@ -253,6 +253,7 @@ async fn next(shards: &mut Option<Streaming<StepShard>>) -> Result<Option<StepSh
 fn report(shard: &StepShard) -> StepReport {
     let sequences = shard.micro_batches.iter().flat_map(|micro_batch| &micro_batch.sequences);
     StepReport {
+        streams: Vec::new(),
         generation: shard.generation,
         step: shard.step,
         state_sha256: Bytes::copy_from_slice(&Sha256::digest(shard.step.to_le_bytes())),

@@ -166,6 +166,7 @@ impl Engine for HashEngine {
             not_finite: Vec::new(),
             own_seconds,
             measured: Vec::new(),
+            streams: Vec::new(),
         })
     }
 

@@ -27,7 +27,12 @@ pub(crate) const PORT: u16 = 7070;
 fn sequence(sample: u64) -> Sequence {
     let length = 4 + (sample % 3) as u32;
     let first = sample as u32;
-    Sequence { sample, token_ids: (first..first + length).collect(), loss: vec![TokenRange { start: 2, end: length }] }
+    Sequence {
+        sample,
+        token_ids: (first..first + length).collect(),
+        loss: vec![TokenRange { start: 2, end: length }],
+        weights: Vec::new(),
+    }
 }
 
 /// Names and shapes of the adapter's tensors.

@@ -530,9 +530,132 @@ pub struct RunSpec {
     /// for later positions.
     #[prost(uint64, tag = "20")]
     pub longest_sequence_tokens: u64,
-    /// What is minimized.
+    /// What is minimized on the task's stream.
     #[prost(enumeration = "Objective", tag = "21")]
     pub objective: i32,
+    /// With OBJECTIVE_DPO.
+    #[prost(message, optional, tag = "22")]
+    pub dpo: ::core::option::Option<Dpo>,
+    /// Absent if the run has no such stream.
+    #[prost(message, optional, tag = "23")]
+    pub replay: ::core::option::Option<Replay>,
+    #[prost(message, optional, tag = "24")]
+    pub avoid: ::core::option::Option<Avoid>,
+    /// Decay of the adapter's moving average; absent if none is kept.
+    #[prost(double, optional, tag = "25")]
+    pub ema: ::core::option::Option<f64>,
+    /// SHA-256 (hex) of the adapter that training starts from; empty if it starts from the seed.
+    #[prost(string, tag = "26")]
+    pub initial_adapter_sha256: ::prost::alloc::string::String,
+}
+/// Factors on the log-probability ratios of the chosen and the rejected answer.
+#[derive(Clone, Copy, PartialEq, ::prost::Message)]
+pub struct Dpo {
+    #[prost(double, tag = "1")]
+    pub beta: f64,
+    #[prost(double, tag = "2")]
+    pub gamma: f64,
+}
+/// The objective of STREAM_REPLAY: cross-entropy plus `anchor` times the divergence from the base model.
+#[derive(Clone, Copy, PartialEq, ::prost::Message)]
+pub struct Replay {
+    #[prost(double, tag = "1")]
+    pub anchor: f64,
+    #[prost(enumeration = "replay::Divergence", tag = "2")]
+    pub divergence: i32,
+}
+/// Nested message and enum types in `Replay`.
+pub mod replay {
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
+    #[repr(i32)]
+    pub enum Divergence {
+        Mse = 0,
+        Kl = 1,
+    }
+    impl Divergence {
+        /// String value of the enum field names used in the ProtoBuf definition.
+        ///
+        /// The values are not transformed in any way and thus are considered stable
+        /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+        pub fn as_str_name(&self) -> &'static str {
+            match self {
+                Self::Mse => "DIVERGENCE_MSE",
+                Self::Kl => "DIVERGENCE_KL",
+            }
+        }
+        /// Creates an enum from field names used in the ProtoBuf definition.
+        pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+            match value {
+                "DIVERGENCE_MSE" => Some(Self::Mse),
+                "DIVERGENCE_KL" => Some(Self::Kl),
+                _ => None,
+            }
+        }
+    }
+}
+/// The objective of STREAM_AVOID.
+#[derive(Clone, Copy, PartialEq, ::prost::Message)]
+pub struct Avoid {
+    #[prost(enumeration = "avoid::Loss", tag = "1")]
+    pub loss: i32,
+    /// Factor on the mean loss.
+    #[prost(double, tag = "2")]
+    pub weight: f64,
+}
+/// Nested message and enum types in `Avoid`.
+pub mod avoid {
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
+    #[repr(i32)]
+    pub enum Loss {
+        EmdLowerBound = 0,
+        EmdExact = 1,
+        Unlikelihood = 2,
+        Unlearning = 3,
+    }
+    impl Loss {
+        /// String value of the enum field names used in the ProtoBuf definition.
+        ///
+        /// The values are not transformed in any way and thus are considered stable
+        /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+        pub fn as_str_name(&self) -> &'static str {
+            match self {
+                Self::EmdLowerBound => "LOSS_EMD_LOWER_BOUND",
+                Self::EmdExact => "LOSS_EMD_EXACT",
+                Self::Unlikelihood => "LOSS_UNLIKELIHOOD",
+                Self::Unlearning => "LOSS_UNLEARNING",
+            }
+        }
+        /// Creates an enum from field names used in the ProtoBuf definition.
+        pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+            match value {
+                "LOSS_EMD_LOWER_BOUND" => Some(Self::EmdLowerBound),
+                "LOSS_EMD_EXACT" => Some(Self::EmdExact),
+                "LOSS_UNLIKELIHOOD" => Some(Self::Unlikelihood),
+                "LOSS_UNLEARNING" => Some(Self::Unlearning),
+                _ => None,
+            }
+        }
+    }
 }
 /// Sizes that hardly any micro-batch exceeds. Each value is a separate maximum.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -661,6 +784,39 @@ pub struct Timeouts {
     #[prost(uint64, tag = "5")]
     pub load_ms: u64,
 }
+/// A source of samples with its own order and its own objective.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum Stream {
+    /// What the model is to learn.
+    Task = 0,
+    /// Answers of the base model that it is to keep.
+    Replay = 1,
+    /// Answers that it is to move away from.
+    Avoid = 2,
+}
+impl Stream {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Task => "STREAM_TASK",
+            Self::Replay => "STREAM_REPLAY",
+            Self::Avoid => "STREAM_AVOID",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "STREAM_TASK" => Some(Self::Task),
+            "STREAM_REPLAY" => Some(Self::Replay),
+            "STREAM_AVOID" => Some(Self::Avoid),
+            _ => None,
+        }
+    }
+}
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]
 pub enum Objective {
@@ -670,6 +826,8 @@ pub enum Objective {
     Sft = 1,
     /// The same, with a smaller gradient for tokens that the base model predicts worse (2406.05946).
     ConstrainedSft = 2,
+    /// Direct preference optimization (2305.18290). Each sample has two sequences: the chosen one, then the rejected one.
+    Dpo = 3,
 }
 impl Objective {
     /// String value of the enum field names used in the ProtoBuf definition.
@@ -681,6 +839,7 @@ impl Objective {
             Self::Unspecified => "OBJECTIVE_UNSPECIFIED",
             Self::Sft => "OBJECTIVE_SFT",
             Self::ConstrainedSft => "OBJECTIVE_CONSTRAINED_SFT",
+            Self::Dpo => "OBJECTIVE_DPO",
         }
     }
     /// Creates an enum from field names used in the ProtoBuf definition.
@@ -689,6 +848,7 @@ impl Objective {
             "OBJECTIVE_UNSPECIFIED" => Some(Self::Unspecified),
             "OBJECTIVE_SFT" => Some(Self::Sft),
             "OBJECTIVE_CONSTRAINED_SFT" => Some(Self::ConstrainedSft),
+            "OBJECTIVE_DPO" => Some(Self::Dpo),
             _ => None,
         }
     }
@@ -1043,6 +1203,16 @@ pub struct StepReport {
     /// Values that the shard asked for, in the order of their steps.
     #[prost(message, repeated, tag = "15")]
     pub measured: ::prost::alloc::vec::Vec<Measured>,
+    /// Mean losses of the step's streams other than the task's, which is `loss`.
+    #[prost(message, repeated, tag = "16")]
+    pub streams: ::prost::alloc::vec::Vec<StreamLoss>,
+}
+#[derive(Clone, Copy, PartialEq, ::prost::Message)]
+pub struct StreamLoss {
+    #[prost(enumeration = "Stream", tag = "1")]
+    pub stream: i32,
+    #[prost(double, tag = "2")]
+    pub loss: f64,
 }
 /// Values of the state after a step.
 #[derive(Clone, Copy, PartialEq, ::prost::Message)]
@@ -1339,7 +1509,7 @@ impl Transport {
 #[repr(i32)]
 pub enum StateSource {
     Unspecified = 0,
-    /// Step 0: initialize the state from the seed.
+    /// Step 0: initialize the state from the seed, or download the run's initial adapter.
     Seed = 1,
     /// Download the state from a checkpoint.
     Checkpoint = 2,
@@ -1804,7 +1974,8 @@ pub struct DownloadRequest {
     pub generation: ::core::option::Option<Generation>,
     #[prost(uint64, tag = "3")]
     pub step: u64,
-    /// Source of the state: CHECKPOINT or PEER, as in GenerationFormed.
+    /// Source of the state: CHECKPOINT or PEER, as in GenerationFormed. If the run has an initial adapter, it follows as
+    /// a further file; with SEED it is the only one.
     #[prost(enumeration = "StateSource", tag = "4")]
     pub source: i32,
 }
@@ -2242,6 +2413,18 @@ pub struct StepShard {
     /// What to measure around this step; absent for most steps.
     #[prost(message, optional, tag = "10")]
     pub measurements: ::core::option::Option<Measurements>,
+    /// Totals of each stream over all ranks. Without any, all tokens have the same weight.
+    #[prost(message, repeated, tag = "11")]
+    pub streams: ::prost::alloc::vec::Vec<StreamTotals>,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct StreamTotals {
+    #[prost(enumeration = "Stream", tag = "1")]
+    pub stream: i32,
+    #[prost(uint64, tag = "2")]
+    pub samples: u64,
+    #[prost(uint64, tag = "3")]
+    pub loss_tokens: u64,
 }
 /// Forward passes without training. Every rank computes all of them, so that the values survive the loss of a rank.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -2270,6 +2453,9 @@ pub struct MicroBatch {
     pub index: u32,
     #[prost(message, repeated, tag = "2")]
     pub sequences: ::prost::alloc::vec::Vec<Sequence>,
+    /// The stream of all its sequences.
+    #[prost(enumeration = "Stream", tag = "3")]
+    pub stream: i32,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Sequence {
@@ -2281,6 +2467,9 @@ pub struct Sequence {
     /// Token ranges \[start, end) that count for the loss, ascending and disjoint.
     #[prost(message, repeated, tag = "3")]
     pub loss: ::prost::alloc::vec::Vec<TokenRange>,
+    /// Factor on the loss of each range; empty if all are 1.
+    #[prost(float, repeated, tag = "4")]
+    pub weights: ::prost::alloc::vec::Vec<f32>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct TokenRange {

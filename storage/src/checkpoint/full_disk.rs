@@ -73,6 +73,7 @@ fn record(step: u64) -> StepRecord {
         at_ms: 0,
         skipped: None,
         measured: Vec::new(),
+        streams: Vec::new(),
     }
 }
 

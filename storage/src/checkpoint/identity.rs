@@ -36,6 +36,13 @@ impl Identity {
         Self(fields.map(|(name, value)| (name.to_owned(), value)).collect())
     }
 
+    /// Adds the hash of an input that only some runs have.
+    #[must_use]
+    pub fn with(mut self, name: &str, sha256: Option<&str>) -> Self {
+        self.0.extend(sha256.map(|sha256| (name.to_owned(), sha256.to_owned())));
+        self
+    }
+
     /// SHA-256 (hex) of the prepared set.
     #[must_use]
     pub fn data_sha256(&self) -> &str {

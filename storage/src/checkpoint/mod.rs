@@ -34,7 +34,7 @@ mod store;
 mod tensors;
 mod term;
 
-pub use adapter::{FinalAdapter, publish_adapter};
+pub use adapter::{AVERAGED_ADAPTER, FinalAdapter, publish_adapter, publish_average};
 pub use directories::{complete, newest_directory, newest_step};
 pub use identity::{Identity, RUN_FILE, RunRecord, admit};
 #[cfg(any(test, feature = "simulation"))]

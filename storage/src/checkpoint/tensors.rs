@@ -5,10 +5,15 @@ use ballast_proto::{ErrorCode, Failure};
 use safetensors::{Dtype, SafeTensors, tensor::TensorView};
 use std::collections::BTreeMap;
 
+/// Prefix of the moving average's tensors in the optimizer's file.
+pub(super) const AVERAGE: &str = "average.";
+
 /// Names and shapes of all tensors of an adapter, named as in PEFT.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AdapterShapes {
     pub(super) shapes: BTreeMap<String, Vec<usize>>,
+    /// Whether the optimizer's file has a moving average of the adapter.
+    averaged: bool,
 }
 
 impl AdapterShapes {
@@ -24,7 +29,19 @@ impl AdapterShapes {
                 shapes.insert(format!("{module}.lora_B.weight"), vec![out, rank]);
             }
         }
-        Self { shapes }
+        Self { shapes, averaged: false }
+    }
+
+    /// The same for a run that does, or does not, keep a moving average.
+    #[must_use]
+    pub fn averaged(self, averaged: bool) -> Self {
+        Self { averaged, ..self }
+    }
+
+    /// The prefixes under which the optimizer's file has all tensors.
+    #[must_use]
+    pub fn optimizer_prefixes(&self) -> &'static [&'static str] {
+        &["first_moment.", "second_moment.", AVERAGE][..2 + usize::from(self.averaged)]
     }
 
     /// Name and shape of each tensor, by name.
@@ -60,9 +77,9 @@ pub fn validate_adapter(file: &str, bytes: &[u8], expected: &AdapterShapes) -> R
 /// `BadMessage`, which names the tensor.
 pub fn validate_optimizer(file: &str, bytes: &[u8], expected: &AdapterShapes, step: u64) -> Result<(), Failure> {
     let tensors = SafeTensors::deserialize(bytes).map_err(|e| malformed(file, e))?;
-    expect_count(file, &tensors, 2 * expected.shapes.len() + 3)?;
-    expect_vectors(file, &tensors, "first_moment.", expected)?;
-    expect_vectors(file, &tensors, "second_moment.", expected)?;
+    let prefixes = expected.optimizer_prefixes();
+    expect_count(file, &tensors, prefixes.len() * expected.shapes.len() + 3)?;
+    prefixes.iter().try_for_each(|prefix| expect_vectors(file, &tensors, prefix, expected))?;
     expect(file, &tensors, "exponents", Dtype::I32, &[expected.shapes.len()])?;
     let stored = expect(file, &tensors, "step", Dtype::I64, &[1])?;
     if stored.data() != step.to_le_bytes() {

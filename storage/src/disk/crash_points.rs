@@ -172,6 +172,7 @@ impl Coordinator {
             at_ms: 0,
             skipped: None,
             measured: Vec::new(),
+            streams: Vec::new(),
         };
         let add = |p: &mut Acknowledged| drop(p.lineage.insert(step, state));
         acknowledge(shared, add, || self.ledger.commit(record)).map_err(|e| e.to_string())

@@ -289,6 +289,7 @@ mod tests {
             at_ms,
             skipped: None,
             measured: Vec::new(),
+            streams: Vec::new(),
         })
     }
 
@@ -330,6 +331,7 @@ mod tests {
             skipped: 0,
             passed_over: 0,
             unrecorded: 0,
+            streams: Vec::new(),
         };
         assert_eq!(told.verified, verified);
         let terms: Vec<_> = told.terms.iter().map(|c| (c.number, c.from, c.voided, c.code.as_deref())).collect();

@@ -384,6 +384,7 @@ mod tests {
             at_ms: 1000 * step,
             skipped: None,
             measured: Vec::new(),
+            streams: Vec::new(),
         }
     }
 

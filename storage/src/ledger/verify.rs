@@ -1,6 +1,6 @@
 //! Proves from the records of the ledger that every sample was trained exactly once per epoch.
 
-use super::{Gap, Record, StepRecord};
+use super::{Gap, Record, SampleSet, StepRecord};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -24,6 +24,22 @@ pub struct Verified {
     /// Number of valid steps whose records are lost. Nothing is proven about them and their epochs.
     #[serde(default)]
     pub unrecorded: u64,
+    /// The proofs of other streams than the task.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub streams: Vec<StreamProof>,
+}
+
+/// Result of the proof for one stream, which has epochs of its own.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StreamProof {
+    /// Name of the stream.
+    pub stream: String,
+    /// Number of its samples.
+    pub samples: u64,
+    /// Number of complete epochs.
+    pub complete_epochs: u64,
+    /// Number of samples trained in the last, incomplete epoch.
+    pub in_progress: u64,
 }
 
 /// Checks the records against the number of samples in the prepared set. Among the valid steps, skipped ones included,
@@ -84,7 +100,10 @@ pub fn verify(records: &[Record], samples: u64) -> Result<Verified, String> {
         }
     }
     let skipped = || lineage.values().filter(|step| step.skipped.is_some());
-    exactly_once(lineage.values().copied(), samples).map(|(complete_epochs, in_progress)| Verified {
+    let streams = other_streams(&lineage)?;
+    let task =
+        lineage.values().map(|step| Trained { step: step.step, data_epoch: step.data_epoch, samples: &step.samples });
+    exactly_once(task, samples).map(|(complete_epochs, in_progress)| Verified {
         head: head(&lineage, &gaps),
         complete_epochs,
         in_progress,
@@ -92,12 +111,40 @@ pub fn verify(records: &[Record], samples: u64) -> Result<Verified, String> {
         skipped: skipped().count() as u64,
         passed_over: skipped().map(|step| step.samples.len() as u64).sum(),
         unrecorded: gaps.values().map(|gap| gap.to - gap.from + 1).sum(),
+        streams,
     })
+}
+
+/// The samples of one stream in one step.
+struct Trained<'a> {
+    step: u64,
+    data_epoch: u64,
+    samples: &'a SampleSet,
+}
+
+/// Proves the streams beside the task. Each must be in every step, with the same number of samples.
+fn other_streams(lineage: &BTreeMap<u64, &StepRecord>) -> Result<Vec<StreamProof>, String> {
+    let mut streams: BTreeMap<(&str, u64), Vec<Trained<'_>>> = BTreeMap::new();
+    for step in lineage.values() {
+        for part in &step.streams {
+            let trained = Trained { step: step.step, data_epoch: part.epoch, samples: &part.samples };
+            streams.entry((&part.stream, part.of)).or_default().push(trained);
+        }
+    }
+    let proofs = streams.into_iter().map(|((stream, samples), steps)| {
+        if !steps.iter().map(|trained| &trained.step).eq(lineage.keys()) {
+            return Err(format!("stream {stream:?} of {samples} samples is not once in every step"));
+        }
+        let (complete_epochs, in_progress) =
+            exactly_once(steps.into_iter(), samples).map_err(|broken| format!("stream {stream:?}: {broken}"))?;
+        Ok(StreamProof { stream: stream.to_owned(), samples, complete_epochs, in_progress })
+    });
+    proofs.collect()
 }
 
 /// Number of complete epochs, and number of samples in the one after them. Where records are missing from an epoch,
 /// only repeated samples are found.
-fn exactly_once<'a>(steps: impl Iterator<Item = &'a StepRecord>, samples: u64) -> Result<(u64, u64), String> {
+fn exactly_once<'a>(steps: impl Iterator<Item = Trained<'a>>, samples: u64) -> Result<(u64, u64), String> {
     let (mut epoch, mut complete, mut before) = (0, 0, 0);
     let (mut seen, mut whole) = (BTreeSet::new(), true);
     for step in steps {
@@ -139,7 +186,7 @@ fn exactly_once<'a>(steps: impl Iterator<Item = &'a StepRecord>, samples: u64) -
 #[cfg(test)]
 mod tests {
     use super::{
-        super::{SampleSet, Skipped},
+        super::{Skipped, StreamRecord},
         *,
     };
 
@@ -156,6 +203,7 @@ mod tests {
             at_ms: 0,
             skipped: None,
             measured: Vec::new(),
+            streams: Vec::new(),
         })
     }
 
@@ -190,6 +238,7 @@ mod tests {
             skipped: 1,
             passed_over: 2,
             unrecorded: 0,
+            streams: Vec::new(),
         };
         assert_eq!(verify(&records, 4), Ok(proof));
     }
@@ -214,6 +263,27 @@ mod tests {
         twice.push(step(9, 3, (1, 1), &[0]));
         assert!(verify(&twice, 4).unwrap_err().contains("a second time"));
         assert!(verify(&[start(1), gap(3, 4)], 4).unwrap_err().contains("a gap from step 3 follows step 0"));
+    }
+
+    #[test]
+    fn another_stream_has_a_proof_of_its_own() {
+        let with = |number: u32, epoch, replayed: &[u32]| {
+            let Record::Step(record) = step(number.into(), 0, (1, 1), &[number]) else { unreachable!() };
+            let samples = SampleSet::new(replayed.iter().copied()).unwrap();
+            let streams = vec![StreamRecord { stream: "replay".into(), epoch, samples, of: 3 }];
+            Record::Step(StepRecord { streams, ..record })
+        };
+        let ending = |last: &[Record]| verify(&[&[start(1), with(1, 0, &[0, 2])], last].concat(), 4);
+        let proof = StreamProof { stream: "replay".into(), samples: 3, complete_epochs: 1, in_progress: 2 };
+        assert_eq!(ending(&[with(2, 0, &[1]), with(3, 1, &[1, 2])]).unwrap().streams, [proof]);
+        for (last, breach) in [
+            (with(2, 0, &[2]), "a second time"),
+            (with(2, 1, &[1]), "after 2 of 3 samples"),
+            (step(2, 0, (1, 1), &[2]), "not once in every step"),
+        ] {
+            let found = ending(&[last]).unwrap_err();
+            assert!(found.contains("replay") && found.contains(breach), "{found}");
+        }
     }
 
     #[test]

@@ -39,6 +39,7 @@ impl MicroBatchSize {
             rows: (0..scored as u32).collect(),
             targets: vec![0; scored],
             positions: vec![1; scored],
+            weights: vec![1.0; scored],
             tokens: self.tokens as u64,
         }
     }

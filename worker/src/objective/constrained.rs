@@ -1,13 +1,27 @@
-//! Constrained supervised fine-tuning (Qi et al., 2406.05946): tokens that the model already predicts better than the base model get a smaller
+//! Constrained supervised fine-tuning (Qi et al., 2406.05946): tokens that the model already predicts better than the reference get a smaller
 //! gradient. The first tokens of an answer are held most, because refusals depend on them.
 //!
-//! The loss of token `t` is `2/b log(1 + exp(-b d))`, where `d` is the log-probability of the token less that of the base model. Its gradient is
+//! The loss of token `t` is `2/b log(1 + exp(-b d))`, where `d` is the log-probability of the token less that of the reference. Its gradient is
 //! that of the cross-entropy times `2 sigmoid(-b d)`: 1 where both models agree.
 
+use super::{Loss, Objective, Passes};
+use crate::WorkerError;
+use ballast_kernels::Backend;
 use ballast_kernels::cpu::sigmoid;
 
 /// Smallest factor, so that every token goes on to be learned.
 const LEAST: f32 = 1e-3;
+
+/// It reports the cross-entropy.
+pub(super) struct ConstrainedSft;
+
+impl<B: Backend> Objective<B> for ConstrainedSft {
+    fn loss(&mut self, passes: &mut Passes<'_, B>) -> Result<Loss<B>, WorkerError> {
+        let reference = passes.reference()?;
+        let loss = passes.cross_entropy()?;
+        Ok(Loss { factors: factors(&loss.terms, &reference, &passes.packed.positions), ..loss })
+    }
+}
 
 /// How strongly a token is held, by its position in the answer from 1 on: the schedule of the authors' code.
 fn strength(position: u32) -> f32 {
@@ -18,8 +32,8 @@ fn strength(position: u32) -> f32 {
     }
 }
 
-/// The factor on the gradient of each token, from its loss (the negative log-probability), the base model's log-probability and its position.
-pub(crate) fn factors(losses: &[f32], reference: &[f32], positions: &[u32]) -> Vec<f32> {
+/// The factor on the gradient of each token, from its loss (the negative log-probability), the reference's log-probability and its position.
+fn factors(losses: &[f32], reference: &[f32], positions: &[u32]) -> Vec<f32> {
     let tokens = losses.iter().zip(reference).zip(positions);
     tokens.map(|((loss, reference), position)| factor(strength(*position), -loss - reference)).collect()
 }

@@ -54,6 +54,15 @@ pub(super) struct Training {
     pub(super) control: Control,
 }
 
+impl Training {
+    /// Waits for the download of the state.
+    async fn downloaded(&mut self) -> Result<Downloaded, WorkerError> {
+        let over = || CollectiveError::Aborted("the download of its state ended".into());
+        let ended = |_| self.control.abort.reason().unwrap_or_else(over);
+        Ok((&mut self.state).await.map_err(ended)??)
+    }
+}
+
 /// Stops a running generation from another thread.
 #[derive(Clone, Debug)]
 pub(super) struct Control {
@@ -236,13 +245,15 @@ impl ComputeLoop {
         let (start, generation) = (training.formed.start_step, training.generation);
         match training.formed.state_source() {
             StateSource::Seed => {
-                loaded.engine.reset()?;
+                if self.run.initial_adapter_sha256.is_empty() {
+                    loaded.engine.reset()?;
+                } else {
+                    loaded.engine.import_state(0, &training.downloaded().await?.files)?;
+                }
                 loaded.held = None;
             }
             StateSource::Checkpoint | StateSource::Peer => {
-                let over = || CollectiveError::Aborted("the download of its state ended".into());
-                let ended = |_| training.control.abort.reason().unwrap_or_else(over);
-                let Downloaded { state_sha256, files } = (&mut training.state).await.map_err(ended)??;
+                let Downloaded { state_sha256, files } = training.downloaded().await?;
                 // The import overwrites the trained state, even if it then fails.
                 loaded.held = None;
                 loaded.engine.import_state(start, &files)?;
@@ -371,6 +382,7 @@ fn report(generation: Generation, step: u64, outcome: &StepOutcome) -> StepRepor
         step,
         state_sha256: Bytes::copy_from_slice(&outcome.state_sha256),
         loss: outcome.loss,
+        streams: outcome.streams.clone(),
         loss_tokens: outcome.loss_tokens,
         tokens: outcome.tokens,
         rank_tokens: outcome.rank_tokens,

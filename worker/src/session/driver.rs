@@ -37,6 +37,8 @@ struct Driver {
     coordinator: Coordinator,
     worker_id: u64,
     run_id: String,
+    /// Whether the run starts from an adapter.
+    from_adapter: bool,
     outbound: UnboundedSender<WorkerMessage>,
     commands: UnboundedSender<Command>,
     /// Results of background tasks.
@@ -124,6 +126,7 @@ impl Driver {
             coordinator,
             worker_id,
             run_id: run.run_id.clone(),
+            from_adapter: !run.initial_adapter_sha256.is_empty(),
             outbound,
             commands: compute_thread.commands.clone(),
             events,
@@ -222,6 +225,7 @@ impl Driver {
         // If the compute thread has ended, an event has said why.
         let _ = self.commands.send(Command::Train(training));
         let streams = GenerationStreams {
+            from_adapter: self.from_adapter,
             coordinator: self.coordinator.clone(),
             worker_id: self.worker_id,
             generation,

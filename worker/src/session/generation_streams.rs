@@ -15,6 +15,8 @@ pub(super) struct GenerationStreams {
     pub(super) coordinator: Coordinator,
     pub(super) worker_id: u64,
     pub(super) generation: Generation,
+    /// Whether the run starts from an adapter, which the coordinator has.
+    pub(super) from_adapter: bool,
     /// Ticked during the download, so that the coordinator sees that it makes progress.
     pub(super) progress: Progress,
     pub(super) blocking: Blocking,
@@ -30,7 +32,9 @@ impl GenerationStreams {
         shards: mpsc::Sender<StepShard>,
     ) -> Result<(), Failure> {
         let source = formed.state_source();
-        if matches!(source, StateSource::Checkpoint | StateSource::Peer) {
+        if matches!(source, StateSource::Checkpoint | StateSource::Peer)
+            || source == StateSource::Seed && self.from_adapter
+        {
             let downloaded = match self.download(formed.start_step, source).await {
                 Err(failure) if failure.code.exit_code() == exit::RETRY => return Err(failure),
                 downloaded => downloaded,

@@ -13,6 +13,7 @@ pub(super) const ADAPTER_FILE: &str = "adapter_model.safetensors";
 pub(super) const OPTIMIZER_FILE: &str = "optimizer.safetensors";
 const FIRST_MOMENT: &str = "first_moment.";
 const SECOND_MOMENT: &str = "second_moment.";
+const AVERAGE: &str = "average.";
 /// Name of the tensor with the fixed-point exponents of the next step, `[tensors]`, i32, in the order of the adapter's tensors.
 const EXPONENTS: &str = "exponents";
 /// Name of the tensor with the number of steps, `[1]`, i64.
@@ -29,6 +30,8 @@ pub(super) struct HostState {
     pub(super) first_moment: Vec<f32>,
     pub(super) second_moment: Vec<f32>,
     pub(super) exponents: Vec<i32>,
+    /// Empty if the run keeps none.
+    pub(super) average: Vec<f32>,
 }
 
 impl HostState {
@@ -50,15 +53,22 @@ impl HostState {
         });
         let moments = tensors(layout, FIRST_MOMENT, &self.first_moment);
         let moments = moments.chain(tensors(layout, SECOND_MOMENT, &self.second_moment));
-        serialize(moments.chain(numbers), None).map_err(|error| writing(OPTIMIZER_FILE, &error))
+        let average = (!self.average.is_empty()).then(|| tensors(layout, AVERAGE, &self.average));
+        serialize(moments.chain(average.into_iter().flatten()).chain(numbers), None)
+            .map_err(|error| writing(OPTIMIZER_FILE, &error))
     }
 
-    pub(super) fn parse(layout: &LoraLayout, step: u64, files: &[(String, Bytes)]) -> Result<Self, WorkerError> {
+    pub(super) fn parse(
+        layout: &LoraLayout,
+        step: u64,
+        files: &[(String, Bytes)],
+        averaged: bool,
+    ) -> Result<Self, WorkerError> {
         let adapter = File::open(ADAPTER_FILE, files)?;
         let optimizer = File::open(OPTIMIZER_FILE, files)?;
         let tensors = layout.tensors().len();
         adapter.expect_tensors(tensors)?;
-        optimizer.expect_tensors(2 * tensors + 3)?;
+        optimizer.expect_tensors((2 + usize::from(averaged)) * tensors + 3)?;
 
         let stored = i64::from_le_bytes(optimizer.array(STEP)?);
         if u64::try_from(stored) != Ok(step) {
@@ -87,6 +97,7 @@ impl HostState {
             first_moment: optimizer.vector(layout, FIRST_MOMENT)?,
             second_moment,
             exponents,
+            average: if averaged { optimizer.vector(layout, AVERAGE)? } else { Vec::new() },
         })
     }
 }

@@ -8,9 +8,9 @@ const PIECE: usize = 1 << 18;
 /// Number of values that are converted to bytes at a time.
 const HASHED_AT_ONCE: usize = 4096;
 
-/// The hash of parameters, both moments and exponents. Every step waits for it, so pieces are hashed in parallel, and then the list of
+/// The hash of parameters, both moments, the average (which may be empty) and exponents. Every step waits for it, so pieces are hashed in parallel, and then the list of
 /// their hashes.
-pub(super) fn sha256(updates: u64, vectors: [&[f32]; 3], exponents: &[i32]) -> [u8; 32] {
+pub(super) fn sha256(updates: u64, vectors: [&[f32]; 4], exponents: &[i32]) -> [u8; 32] {
     let mut hash = Sha256::new();
     hash.update(updates.to_le_bytes());
     let pieces: Vec<&[f32]> = vectors.into_iter().flat_map(|vector| vector.chunks(PIECE)).collect();

@@ -57,10 +57,11 @@ fn steps() -> Vec<StepShard> {
 fn trained(storage: Storage, checkpointing: bool, reserved: bool) -> Vec<[u8; 32]> {
     let architecture = Architecture { layers: 3, qk_norm: Some(QkNorm::Head), ..Architecture::tiny() };
     let decoder = decoder_on(backend(storage), &architecture);
-    let mut trainer = trainer(&decoder, &run(&ALL_LINEAR, 0.2, checkpointing));
+    let run = run(&ALL_LINEAR, 0.2, checkpointing);
+    let mut trainer = trainer(&decoder, &run);
     let keep = if checkpointing { Keep::Inputs } else { Keep::Everything };
     let size = MicroBatchSize { tokens: 50, computed: 50, scored: 50, keep };
-    let planned = estimate(decoder.backend().footprint(), &architecture, STORED, trainer.layout(), size).unwrap();
+    let planned = estimate(decoder.backend().footprint(), &architecture, STORED, trainer.layout(), size, &run).unwrap();
     if reserved {
         decoder.backend().reserve(planned.activations()).unwrap();
         assert_eq!(decoder.backend().memory().allocated, planned.total().next_multiple_of(256));

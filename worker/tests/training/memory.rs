@@ -1,6 +1,8 @@
 //! Compares the memory estimate of a run with its actual memory use.
 
-use super::support::{ALL_LINEAR, decoder_on, run_spec, sample, sequence, shard, trainer, with_olmo2_norms};
+use super::support::{
+    ALL_LINEAR, decoder_on, mixed, objectives, run_spec, sample, sequence, trainer, with_olmo2_norms,
+};
 use ballast_basemodel::{Activation, Architecture, QkNorm, StoredWeights};
 use ballast_kernels::cpu::{CpuBackend, CpuFootprint, Isa};
 use ballast_kernels::dry_run::DryRun;
@@ -8,7 +10,7 @@ use ballast_kernels::{
     AttentionShape, Backend, Buffers, Footprint, FrozenWeight, Layers, LowRank, PackedLayout, Storage,
 };
 use ballast_proto::common_prefix;
-use ballast_proto::v1::{Dtype, LargestMicroBatch, Lora, RunSpec, Sequence};
+use ballast_proto::v1::{Dtype, LargestMicroBatch, Lora, RunSpec, Sequence, Stream};
 use ballast_worker::Device;
 use ballast_worker::collective::SingleRank;
 use ballast_worker::lora::{Adapter, LoraLayout};
@@ -81,10 +83,12 @@ pub(crate) fn compare<B: Backend, F: Footprint>(
     let shares_prefixes = backend.shares_prefixes() && run.lora.as_ref().is_some_and(|lora| lora.dropout == 0.0);
     let keep = if run.activation_checkpointing { Keep::Inputs } else { Keep::Everything };
     let micro_batch = MicroBatchSize::new(&largest, shares_prefixes, keep);
-    let estimate = estimate(footprint, architecture, STORED, trainer.layout(), micro_batch).unwrap();
+    let estimate = estimate(footprint, architecture, STORED, trainer.layout(), micro_batch, run).unwrap();
     reset(backend);
     let resident = usage(backend).0;
-    trainer.step(&shard(1, &[sequences.to_vec()]), &mut SingleRank).unwrap();
+    let streams = [Some(Stream::Task), run.replay.map(|_| Stream::Replay), run.avoid.map(|_| Stream::Avoid)];
+    let parts: Vec<_> = streams.into_iter().flatten().map(|stream| (stream, sequences)).collect();
+    trainer.step(&mixed(run, 1, &parts), &mut SingleRank).unwrap();
     (estimate, Measured { resident, passing: usage(backend).1 - resident })
 }
 
@@ -99,6 +103,21 @@ pub(crate) fn assert_close(what: &str, estimated: usize, measured: usize) {
 
 pub(crate) const OF_CPU: Meter<CpuBackend> =
     (|backend| (backend.memory().in_use, backend.memory().peak), CpuBackend::reset_peak_memory);
+
+#[test]
+fn the_estimate_knows_every_objective() {
+    let architecture = &architectures()[0];
+    let sequences = [1, 2].map(|number| sample(number, 100, 10, architecture.vocab_size));
+    let run =
+        RunSpec { ema: Some(0.9), initial_adapter_sha256: "any".into(), ..run(&["q_proj", "down_proj"], 0.0, true) };
+    for (name, _, run) in objectives(&run) {
+        let backend = CpuBackend::new(1).unwrap();
+        let footprint = backend.footprint();
+        let (estimate, measured) = compare(backend, footprint, OF_CPU, architecture, &run, &sequences);
+        assert_close(name, estimate.adapter, measured.resident);
+        assert_close(name, estimate.kept + estimate.transient, measured.passing);
+    }
+}
 
 #[test]
 fn the_estimate_is_what_a_step_takes() {
@@ -299,7 +318,7 @@ fn ragged_micro_batches_fit_in_what_is_planned_for_the_largest() {
     let sizes: Vec<usize> = (0..24_usize).map(|n| 300 + n * n * 7919 % 725).chain([1024, 777]).collect();
     for (keep, waste) in [(Keep::Everything, 0.02), (Keep::Inputs, 0.20)] {
         let micro_batch = of_1024_tokens(keep);
-        let planned = estimate(Bf16, &architecture, STORED, &layout, micro_batch).unwrap();
+        let planned = estimate(Bf16, &architecture, STORED, &layout, micro_batch, &run_spec()).unwrap();
         let (slab, peak) = slab_of(&architecture, &layout, keep, &sizes);
         let between = (slab - peak) as f64 / peak as f64;
         assert!(between <= waste, "{keep:?}: {between} of {peak} bytes lie between buffers");
@@ -312,7 +331,7 @@ fn ragged_micro_batches_fit_in_what_is_planned_for_the_largest() {
 fn checkpointing_is_estimated_too() {
     let architecture = smollm2();
     let layout = LoraLayout::new(&architecture, run(&ALL_LINEAR, 0.0, false).lora.as_ref().unwrap()).unwrap();
-    let of = |keep| estimate(Bf16, &architecture, STORED, &layout, of_1024_tokens(keep)).unwrap();
+    let of = |keep| estimate(Bf16, &architecture, STORED, &layout, of_1024_tokens(keep), &run_spec()).unwrap();
     let (everything, inputs) = (of(Keep::Everything), of(Keep::Inputs));
     assert!(inputs.kept < everything.kept / 5 && inputs.total() < everything.total(), "{inputs}\n{everything}");
     let (layers, stored) = (architecture.layers, 2 * 1024 * architecture.hidden_size);

@@ -1,15 +1,16 @@
 //! Compares objectives with what they are made of: gradients of single tokens, and the likelihoods of both models.
 
-use super::support::{decoder, run_spec, sample, shard, trainer};
+use super::support::{decoder, mixed, run_spec, sample, shard, trainer};
 use ballast_basemodel::Architecture;
 use ballast_kernels::cpu::CpuBackend;
 use ballast_proto::v1::next_task_response::Task;
 use ballast_proto::v1::task_result::Result as TaskResult;
-use ballast_proto::v1::{Objective, RunSpec, ScoreTask, Sequence, TokenRange};
+use ballast_proto::v1::{Objective, Replay, RunSpec, ScoreTask, Sequence, Stream, TokenRange};
 use ballast_worker::collective::SingleRank;
 use ballast_worker::evaluate;
 use ballast_worker::model::Decoder;
 use ballast_worker::trainer::{ExportedState, Trainer};
+use safetensors::SafeTensors;
 use std::sync::Arc;
 
 const PROMPT: u32 = 4;
@@ -72,4 +73,35 @@ fn constrained_tuning_weighs_the_gradient_of_each_token() {
     assert!(apart < 1e-5 * size, "{apart} {size}");
     let plain = gradient(&decoder, Objective::Sft, &state, &sequence);
     assert_ne!(found, plain);
+}
+
+#[test]
+fn replay_without_an_anchor_is_plain_mixing_bit_for_bit() {
+    let decoder = decoder(&Architecture::tiny(), 1);
+    let replaying = RunSpec { replay: Some(Replay::default()), ..run_spec() };
+    let (mut plain, mut replay) = (trainer(&decoder, &run_spec()), trainer(&decoder, &replaying));
+    for step in 1..=4 {
+        let batches = [vec![sample(step, 20, 3, 61)], vec![sample(9 + step, 9, 2, 61)]];
+        let streams = mixed(&replaying, step, &[(Stream::Task, &batches[0]), (Stream::Replay, &batches[1])]);
+        let expected = plain.step(&shard(step, &batches), &mut SingleRank).unwrap().state_sha256;
+        assert_eq!(replay.step(&streams, &mut SingleRank).unwrap().state_sha256, expected);
+    }
+}
+
+/// With a decay of 1/2, three steps have the weights 1/7, 2/7 and 4/7.
+#[test]
+fn the_moving_average_is_a_weighted_mean_of_the_steps() {
+    let decoder = decoder(&Architecture::tiny(), 1);
+    let mut averaging = trainer(&decoder, &RunSpec { ema: Some(0.5), ..run(Objective::Sft) });
+    let name = averaging.layout().tensors()[1].name.clone();
+    let first_value = |file: &[u8], name: &str| {
+        f32::from_le_bytes(SafeTensors::deserialize(file).unwrap().tensor(name).unwrap().data().as_chunks().0[0])
+    };
+    let mut expected = 0.0;
+    for (step, weight) in [(1, 1.0), (2, 2.0), (3, 4.0)] {
+        averaging.step(&shard(step, &[vec![sample(step, 20, 3, 61)]]), &mut SingleRank).unwrap();
+        expected += weight / 7.0 * first_value(&averaging.export_state().unwrap().files[0].1, &name);
+    }
+    let found = first_value(&averaging.export_state().unwrap().files[1].1, &format!("average.{name}"));
+    assert!((found / expected - 1.0).abs() < 1e-6, "{found} {expected}");
 }

@@ -18,7 +18,7 @@ use std::sync::{Arc, LazyLock};
 
 const STEP_TENSORS: &str = "adapter_model.safetensors";
 
-fn fixture() -> PathBuf {
+pub(crate) fn fixture() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/fixtures/peft-tiny")
 }
 
@@ -45,7 +45,7 @@ static DECODER: LazyLock<Arc<Decoder<CpuBackend>>> = LazyLock::new(|| {
 });
 
 /// Tensors of a golden file under the names of PEFT's saved adapters.
-fn tensors(file: &str) -> BTreeMap<String, Vec<f32>> {
+pub(crate) fn tensors(file: &str) -> BTreeMap<String, Vec<f32>> {
     let bytes = std::fs::read(fixture().join(file)).unwrap();
     let file = SafeTensors::deserialize(&bytes).unwrap();
     let floats = |data: &[u8]| data.chunks_exact(4).map(|b| f32::from_le_bytes(b.try_into().unwrap())).collect();
@@ -90,7 +90,7 @@ fn trainer() -> Trainer<CpuBackend> {
     trainer
 }
 
-fn relative_distance(ours: &[f32], golden: &[f32]) -> f64 {
+pub(crate) fn relative_distance(ours: &[f32], golden: &[f32]) -> f64 {
     assert_eq!(ours.len(), golden.len());
     let square = |x: f64| x * x;
     let difference: f64 = ours.iter().zip(golden).map(|(&a, &b)| square(f64::from(a) - f64::from(b))).sum();
@@ -102,6 +102,11 @@ fn relative_distance(ours: &[f32], golden: &[f32]) -> f64 {
 fn samples(batch: &[Sample]) -> Vec<Sequence> {
     let numbered = batch.iter().enumerate();
     numbered.map(|(number, sample)| sequence(number as u64, sample.ids.clone(), sample.prompt_len)).collect()
+}
+
+/// The samples of the first step.
+pub(crate) fn first_batch() -> Vec<Sequence> {
+    samples(&GOLDEN.batches[0])
 }
 
 /// Trains all steps. `packing` divides each batch's four samples into micro-batches.

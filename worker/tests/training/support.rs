@@ -5,7 +5,8 @@ use ballast_kernels::cpu::CpuBackend;
 use ballast_kernels::{Backend, Philox};
 use ballast_proto::v1::schedule::Kind;
 use ballast_proto::v1::{
-    Generation, Lora, MicroBatch, Optimizer, Reduction, RunSpec, Schedule, Sequence, StepShard, TokenRange,
+    Avoid, Dpo, Generation, Lora, MicroBatch, Objective, Optimizer, Reduction, Replay, RunSpec, Schedule, Sequence,
+    StepShard, Stream, StreamTotals, TokenRange, avoid::Loss, replay::Divergence,
 };
 use ballast_worker::collective::{Collective, CollectiveError};
 use ballast_worker::model::Decoder;
@@ -93,15 +94,18 @@ pub(crate) fn sample(number: u64, len: usize, prompt_len: usize, vocab_size: usi
 
 pub(crate) fn sequence(number: u64, token_ids: Vec<u32>, prompt_len: usize) -> Sequence {
     let loss = vec![TokenRange { start: prompt_len as u32, end: token_ids.len() as u32 }];
-    Sequence { sample: number, token_ids, loss }
+    Sequence { sample: number, token_ids, loss, weights: Vec::new() }
 }
 
 /// The whole of a step: each inner list is a micro-batch.
 pub(crate) fn shard(step: u64, micro_batches: &[Vec<Sequence>]) -> StepShard {
     let sequences = || micro_batches.iter().flatten();
     let loss_tokens = |s: &Sequence| s.loss.iter().map(|range| u64::from(range.end - range.start)).sum::<u64>();
-    let numbered =
-        |(index, sequences): (usize, &Vec<Sequence>)| MicroBatch { index: index as u32, sequences: sequences.clone() };
+    let numbered = |(index, sequences): (usize, &Vec<Sequence>)| MicroBatch {
+        index: index as u32,
+        sequences: sequences.clone(),
+        ..MicroBatch::default()
+    };
     StepShard {
         generation: Some(Generation::new(1, 1)),
         step,
@@ -111,6 +115,36 @@ pub(crate) fn shard(step: u64, micro_batches: &[Vec<Sequence>]) -> StepShard {
         micro_batches: micro_batches.iter().enumerate().map(numbered).collect(),
         ..StepShard::default()
     }
+}
+
+/// A step whose micro-batches belong to these streams. With DPO, a sample of the task has two sequences.
+pub(crate) fn mixed(run: &RunSpec, step: u64, parts: &[(Stream, &[Sequence])]) -> StepShard {
+    let mut shard = shard(step, &parts.iter().map(|(_, sequences)| sequences.to_vec()).collect::<Vec<_>>());
+    for (batch, (stream, sequences)) in shard.micro_batches.iter_mut().zip(parts) {
+        batch.set_stream(*stream);
+        let samples = sequences.len() as u64 / if run.dpo.is_some() && *stream == Stream::Task { 2 } else { 1 };
+        let loss_tokens = sequences.iter().map(Sequence::loss_tokens).sum();
+        shard.streams.push(StreamTotals { stream: batch.stream, samples, loss_tokens });
+    }
+    shard
+}
+
+/// A run of every objective, with its name and the stream that has the objective.
+pub(crate) fn objectives(run: &RunSpec) -> Vec<(&'static str, Stream, RunSpec)> {
+    let task = |objective: Objective, dpo| RunSpec { objective: objective.into(), dpo, ..run.clone() };
+    let replay =
+        |of: Divergence| RunSpec { replay: Some(Replay { anchor: 3.0, divergence: of.into() }), ..run.clone() };
+    let avoid = |loss: Loss| RunSpec { avoid: Some(Avoid { loss: loss.into(), weight: 5.0 }), ..run.clone() };
+    vec![
+        ("constrained", Stream::Task, task(Objective::ConstrainedSft, None)),
+        ("dpo", Stream::Task, task(Objective::Dpo, Some(Dpo { beta: 0.3, gamma: 0.1 }))),
+        ("anchor-mse", Stream::Replay, replay(Divergence::Mse)),
+        ("anchor-kl", Stream::Replay, replay(Divergence::Kl)),
+        ("emd", Stream::Avoid, avoid(Loss::EmdLowerBound)),
+        ("emd-exact", Stream::Avoid, avoid(Loss::EmdExact)),
+        ("unlikelihood", Stream::Avoid, avoid(Loss::Unlikelihood)),
+        ("unlearning", Stream::Avoid, avoid(Loss::Unlearning)),
+    ]
 }
 
 /// The shard with those micro-batches of a step whose index `owned` accepts.

@@ -27,7 +27,12 @@ pub(super) const STEPS: u64 = 5;
 
 fn sequence(sample: u64) -> Sequence {
     let length = 4 + (sample % 3) as u32;
-    Sequence { sample, token_ids: (0..length).collect(), loss: vec![TokenRange { start: 2, end: length }] }
+    Sequence {
+        sample,
+        token_ids: (0..length).collect(),
+        loss: vec![TokenRange { start: 2, end: length }],
+        weights: Vec::new(),
+    }
 }
 
 pub(super) fn run_file(directory: &Path, change: impl FnOnce(&mut RunFile)) -> Arc<Resolved> {

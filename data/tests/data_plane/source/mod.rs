@@ -7,7 +7,7 @@ mod turns;
 mod unfit;
 
 use ballast_data::row::{Message, Role, Row};
-use ballast_data::source::{BadRows, Findings, Purpose, SourceSettings, read};
+use ballast_data::source::{Accept, BadRows, Findings, Purpose, SourceSettings, read};
 use ballast_data::{DataError, Place};
 use ballast_runfile::{OnBadRow, RowFormat};
 use flate2::Compression;
@@ -24,6 +24,7 @@ fn auto() -> SourceSettings<'static> {
         answer_field: None,
         on_bad_row: OnBadRow::Fail,
         limit: None,
+        accept: Accept::Wanted,
     }
 }
 

@@ -70,7 +70,7 @@ fn of_turns_in_prompt_and_completion_the_completion_is_learned() {
         r#"{"prompt": [{"role": "user", "content": "a"}, {"role": "assistant", "content": "b"}, {"role": "user", "content": "c"}], "completion": [{"role": "assistant", "content": "d"}]}"#,
     );
     assert_eq!(texts(&rows[0]), [(User, "a"), (Assistant, "b"), (User, "c"), (Assistant, "d")]);
-    let learned: Vec<bool> = rows[0].messages.iter().filter(|m| m.role == Assistant).map(|m| m.learned).collect();
+    let learned: Vec<bool> = rows[0].messages.iter().filter(|m| m.role == Assistant).map(|m| m.weight > 0.0).collect();
     assert_eq!(learned, [false, true]);
 }
 

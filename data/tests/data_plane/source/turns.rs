@@ -40,10 +40,13 @@ fn a_weight_says_whether_an_answer_is_learned() {
         ("train", json!(true), true),
         ("loss_weight", json!(0), false),
     ] {
-        assert_eq!(turns(answered(json!({ field: value })))[1].learned, learned, "{field} {value}");
+        assert_eq!(turns(answered(json!({ field: value })))[1].weight, f32::from(learned), "{field} {value}");
     }
-    let error = refusal(answered(json!({ "weight": 0.5 })));
-    assert!(error.contains("`messages[1]`: field `weight` is 0.5; an answer is learned (1 or true) or not"), "{error}");
+    let error = refusal(answered(json!({ "weight": -0.5 })));
+    assert!(
+        error.contains("`messages[1]`: field `weight` is -0.5; a weight is true, false, or a number from 0"),
+        "{error}"
+    );
 }
 
 #[test]

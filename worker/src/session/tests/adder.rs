@@ -197,6 +197,7 @@ impl Engine for Adder {
             not_finite: Vec::new(),
             own_seconds: 0.0,
             measured: Vec::new(),
+            streams: Vec::new(),
         })
     }
 

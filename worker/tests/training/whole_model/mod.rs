@@ -10,6 +10,7 @@ mod cuda;
 #[cfg(feature = "cuda")]
 mod decoding;
 mod models;
+mod objectives;
 mod reference;
 mod step;
 
