@@ -108,13 +108,16 @@ pub(crate) const OF_CPU: Meter<CpuBackend> =
 fn the_estimate_knows_every_objective() {
     let architecture = &architectures()[0];
     let sequences = [1, 2].map(|number| sample(number, 100, 10, architecture.vocab_size));
-    let run =
-        RunSpec { ema: Some(0.9), initial_adapter_sha256: "any".into(), ..run(&["q_proj", "down_proj"], 0.0, true) };
-    for (name, _, run) in objectives(&run) {
+    let of = |run: &RunSpec| {
         let backend = CpuBackend::new(1).unwrap();
         let footprint = backend.footprint();
-        let (estimate, measured) = compare(backend, footprint, OF_CPU, architecture, &run, &sequences);
-        assert_close(name, estimate.adapter, measured.resident);
+        compare(backend, footprint, OF_CPU, architecture, run, &sequences)
+    };
+    let run = run(&["q_proj", "down_proj"], 0.0, true);
+    let plain = of(&run);
+    for (name, _, run) in objectives(&RunSpec { ema: Some(0.9), initial_adapter_sha256: "any".into(), ..run }) {
+        let (estimate, measured) = of(&run);
+        assert_eq!(estimate.adapter - plain.0.adapter, measured.resident - plain.1.resident, "average and reference");
         assert_close(name, estimate.kept + estimate.transient, measured.passing);
     }
 }
