@@ -12,12 +12,13 @@ at all.
 import argparse
 import json
 import pathlib
+import shutil
 import subprocess
 import sys
 import tempfile
 
 import torch
-from gguf import GGUFReader
+from gguf import MODEL_ARCH, GGMLQuantizationType, GGUFReader, get_tensor_name_map, quantize
 from peft import LoraConfig, PeftModel, get_peft_model
 from transformers import AutoModelForCausalLM, AutoTokenizer
 
@@ -94,6 +95,20 @@ def difference_in_gguf(path, changes, config):
     return worst
 
 
+def wrong_tensors_in_gguf(path, merged, kind):
+    """How many tensors of a whole model differ in name or in any byte from what the gguf package makes of the merged weights."""
+    config, expected = merged.config, {}
+    names = get_tensor_name_map(MODEL_ARCH.LLAMA, config.num_hidden_layers)
+    heads = {"q_proj": config.num_attention_heads, "k_proj": config.num_key_value_heads}
+    for name, weight in merged.named_parameters():
+        module, values = name.split(".")[-2], weight.detach().float().numpy()
+        values = llama_cpp_rows(values, heads[module]) if module in heads else values
+        stored = "F32" if values.ndim == 1 else "F16" if values.shape[1] % 32 else kind
+        expected[names.get_name(name, (".weight", ".bias"))] = quantize(values, GGMLQuantizationType[stored]).tobytes()
+    found = {tensor.name: tensor.data.tobytes() for tensor in GGUFReader(path).tensors if tensor.name != "rope_freqs.weight"}
+    return sum(found.get(name) != expected.get(name) for name in {*found, *expected})
+
+
 def safe_lora(aligned, unaligned, adapter, layers):
     """What the projected adapter adds, by the formulas of Safe LoRA with whole matrices."""
     projected, cosines = {}, {}
@@ -146,6 +161,10 @@ def compare(arguments, scratch):
     tell("into-base", distance(logits(merged, prompts), logits(tuned, prompts)), same_answers=answers(merged, prompts) == answers(tuned, prompts),
          same_token_ids=AutoTokenizer.from_pretrained(directory)("Two words.").input_ids == AutoTokenizer.from_pretrained(source)("Two words.").input_ids)
     tell("to-gguf", difference_in_gguf(ballast("to-gguf", arguments.adapter) / "adapter.gguf", ours, base.config), 1e-5)
+    for kind in ("F16", "Q8_0"):
+        shutil.rmtree(scratch / "to-gguf")
+        file = ballast("to-gguf", arguments.adapter, "--merged", kind) / "model.gguf"
+        tell(f"to-gguf --merged {kind}", wrong_tensors_in_gguf(file, merged, kind), 0)
 
     aligned = added(source, [(1, theirs)])
     for name in ours:

@@ -212,6 +212,23 @@ impl BaseModel {
         transformers_files::files(&self.architecture, metadata, &tokenizer, &self.stop_ids, template).map(Some)
     }
 
+    /// The tokenizer as GGUF metadata.
+    pub(crate) fn tokenizer_fields(&self) -> Result<gguf::Fields, Error> {
+        let (built, rows) = (self.tokenizer()?, self.architecture.vocab_size);
+        match &self.origin {
+            Origin::Directory(path) => tokenizer::to_gguf(&built, rows, &self.special_tokens, &self.stop_ids, path),
+            Origin::Gguf(metadata) => Ok(metadata.starting_with("tokenizer.")),
+        }
+    }
+
+    /// The model's directory or GGUF file.
+    pub(crate) fn path(&self) -> &Path {
+        match &self.origin {
+            Origin::Directory(directory) => directory,
+            Origin::Gguf(metadata) => metadata.file(),
+        }
+    }
+
     /// The directory with the model's files; `None` for a GGUF file, which is all there is.
     #[must_use]
     pub fn directory(&self) -> Option<&Path> {

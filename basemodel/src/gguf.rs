@@ -4,15 +4,20 @@
 //! the remaining bytes before memory is allocated.
 
 mod adapter;
+mod hyperparameters;
 mod metadata;
+mod model;
 mod names;
 mod original;
 mod reader;
 mod writer;
 
 pub use adapter::{AdaptedLayer, write_adapter};
-pub(crate) use metadata::Metadata;
+pub(crate) use metadata::{Array, Metadata, Value};
+pub use model::{ChangeRow, GgufModel};
 pub(crate) use original::original;
+pub(crate) use writer::Fields;
+pub use writer::GgufType;
 
 use crate::encoding::Encoding;
 use crate::mapped::MappedFile;
@@ -88,7 +93,7 @@ fn counts(reader: &mut Reader<'_>) -> Result<(u64, u64), String> {
     Ok((tensors, values))
 }
 
-fn read_metadata(reader: &mut Reader<'_>, count: u64) -> Result<HashMap<String, metadata::Value>, String> {
+fn read_metadata(reader: &mut Reader<'_>, count: u64) -> Result<HashMap<String, Value>, String> {
     let mut values = HashMap::new();
     for _ in 0..count {
         let key = reader.key()?;

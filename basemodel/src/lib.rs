@@ -30,7 +30,7 @@ pub use architecture::{Activation, Architecture, Projection, QkNorm, RotaryScali
 pub use base_model::{BaseModel, StoredWeights};
 pub use contain::{contain, contains_panic};
 pub use error::Error;
-pub use gguf::{AdaptedLayer, write_adapter};
+pub use gguf::{AdaptedLayer, ChangeRow, GgufModel, GgufType, write_adapter};
 pub use hub::{Hub, Transfer, http};
 pub use source::ModelSource;
 pub use special_tokens::SpecialTokens;

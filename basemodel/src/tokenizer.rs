@@ -4,7 +4,10 @@ mod byte_level;
 mod sentencepiece;
 #[cfg(test)]
 mod tests;
+mod to_gguf;
 mod vocabulary;
+
+pub(crate) use to_gguf::to_gguf;
 
 use crate::gguf::Metadata;
 use crate::{Error, contain, files};

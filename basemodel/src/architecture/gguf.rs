@@ -194,18 +194,29 @@ fn derive_llama3(divisors: &[f32], theta: f64, original_max_positions: usize) ->
     }
     let factor = divisors.iter().copied().fold(1.0, f32::max);
     let (factor, low, high) = (factor.to_string().parse::<f64>().ok().filter(|f| f.is_finite())?, 1.0, 4.0);
-    let original = original_max_positions as f64;
-    let agrees = divisors.iter().enumerate().all(|(i, &stored)| {
-        let wavelength = std::f64::consts::TAU * theta.powf(2.0 * i as f64 / (2 * divisors.len()) as f64);
-        let ramp = ((original / wavelength - low) / (high - low)).clamp(0.0, 1.0);
-        let expected = 1.0 / ((1.0 - ramp) / factor + ramp);
-        (f64::from(stored) - expected).abs() <= 1e-4 * expected
-    });
+    let expected = llama3_divisors(divisors.len(), theta, factor, [low, high], original_max_positions);
+    let agrees =
+        expected.zip(divisors).all(|(expected, &stored)| (f64::from(stored) - expected).abs() <= 1e-4 * expected);
     agrees.then_some(RotaryScaling::Llama3 {
         factor,
         low_freq_factor: low,
         high_freq_factor: high,
         original_max_positions,
+    })
+}
+
+/// What [`RotaryScaling::Llama3`] divides each of `count` frequencies by.
+pub(crate) fn llama3_divisors(
+    count: usize,
+    theta: f64,
+    factor: f64,
+    [low, high]: [f64; 2],
+    original_max_positions: usize,
+) -> impl Iterator<Item = f64> {
+    (0..count).map(move |i| {
+        let wavelength = std::f64::consts::TAU * theta.powf(i as f64 / count as f64);
+        let ramp = ((original_max_positions as f64 / wavelength - low) / (high - low)).clamp(0.0, 1.0);
+        1.0 / ((1.0 - ramp) / factor + ramp)
     })
 }
 

@@ -2,11 +2,9 @@
 //!
 //! The format is that of llama.cpp's `convert_lora_to_gguf.py`.
 
-use super::names;
-use super::writer::{self, Field, Matrix};
+use super::writer::{self, GgufType, Listed};
+use super::{Value, names};
 use crate::Architecture;
-use crate::tensor::interleaved_row;
-use std::borrow::Cow;
 
 /// The adapter of one linear layer.
 #[derive(Clone, Copy, Debug)]
@@ -26,40 +24,25 @@ pub struct AdaptedLayer<'a> {
 /// # Errors
 /// The name of a layer that llama.cpp cannot adapt.
 pub fn write_adapter(architecture: &Architecture, alpha: f32, layers: &[AdaptedLayer<'_>]) -> Result<Vec<u8>, String> {
-    let general_architecture = match architecture.family.as_str() {
-        "mistral" => "llama",
-        family => family,
-    };
-    let mut tensors = Vec::with_capacity(2 * layers.len());
+    let (mut tensors, mut data) = (Vec::new(), Vec::new());
     for &AdaptedLayer { module, rank, a, b } in layers {
         let name = names::llama_cpp(module).ok_or_else(|| module.to_owned())?;
-        // What adds to the rows of a weight must have their order. The rows of A belong to no head.
-        let b = if names::is_interleaved(&format!("{module}.weight"), general_architecture) {
-            Cow::Owned(interleaved(b, rank, architecture.head_dim))
-        } else {
-            Cow::Borrowed(b)
-        };
         let (inputs, outputs) = (a.len() / rank.max(1), b.len() / rank.max(1));
-        let lora_a = format!("{name}.weight.lora_a");
-        tensors.push(Matrix { name: lora_a, rows: rank, columns: inputs, values: Cow::Borrowed(a) });
-        tensors.push(Matrix { name: format!("{name}.weight.lora_b"), rows: outputs, columns: rank, values: b });
+        // What adds to the rows of a weight must have their order. The rows of A belong to no head.
+        let order = names::row_order(&format!("{module}.weight"), outputs, architecture);
+        let b: Vec<f32> = order.into_iter().flat_map(|row| &b[row * rank..][..rank]).copied().collect();
+        for (factor, shape, values) in [("a", vec![rank, inputs], a), ("b", vec![outputs, rank], &b[..])] {
+            tensors.push(Listed { name: format!("{name}.weight.lora_{factor}"), shape, kind: GgufType::F32 });
+            data.extend(writer::floats(values));
+        }
     }
     let metadata = [
-        ("general.type", Field::String("adapter")),
-        ("general.architecture", Field::String(general_architecture)),
-        ("adapter.type", Field::String("lora")),
-        ("adapter.lora.alpha", Field::F32(alpha)),
+        ("general.type".into(), Value::String("adapter".into())),
+        ("general.architecture".into(), Value::String(names::general_architecture(architecture).into())),
+        ("adapter.type".into(), Value::String("lora".into())),
+        ("adapter.lora.alpha".into(), Value::F32(alpha)),
     ];
-    Ok(writer::file(&metadata, &tensors))
-}
-
-fn interleaved(b: &[f32], rank: usize, head_dim: usize) -> Vec<f32> {
-    let mut reordered = vec![0.0; b.len()];
-    for (row, values) in b.chunks_exact(rank).enumerate() {
-        let at = interleaved_row(row, head_dim) * rank;
-        reordered[at..at + rank].copy_from_slice(values);
-    }
-    reordered
+    Ok([writer::header(&metadata, &tensors), data].concat())
 }
 
 #[cfg(test)]

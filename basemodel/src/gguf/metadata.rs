@@ -56,6 +56,12 @@ impl Metadata {
         &self.file
     }
 
+    /// All keys that begin with `prefix`, and their values.
+    pub(crate) fn starting_with(&self, prefix: &str) -> super::Fields {
+        let found = self.values.iter().filter(|(key, _)| key.starts_with(prefix));
+        found.map(|(key, value)| (key.clone(), value.clone())).collect()
+    }
+
     /// Whether the key exists, with any type.
     pub(crate) fn contains(&self, key: &str) -> bool {
         self.values.contains_key(key)

@@ -1,6 +1,7 @@
-//! Converts tensor names of llama.cpp to those of Hugging Face.
+//! Converts tensor names between llama.cpp and Hugging Face.
 
 use crate::Architecture;
+use crate::tensor::interleaved_row;
 
 /// `(llama.cpp, Hugging Face)` names outside of the layers.
 const GLOBAL: [(&str, &str); 3] =
@@ -46,6 +47,35 @@ pub(super) fn llama_cpp(module: &str) -> Option<String> {
     let (layer, part) = module.strip_prefix("model.layers.")?.split_once('.')?;
     let (ours, _) = LAYER.iter().find(|(_, theirs)| *theirs == part)?;
     Some(format!("blk.{layer}.{ours}"))
+}
+
+/// The llama.cpp name of a tensor; `None` if it has none.
+pub(super) fn llama_cpp_tensor(name: &str, architecture: &Architecture) -> Option<String> {
+    let (module, kind) = name.rsplit_once('.')?;
+    if let Some((ours, _)) = GLOBAL.iter().find(|(_, theirs)| *theirs == module) {
+        return Some(format!("{ours}.{kind}"));
+    }
+    let (layer, part) = module.strip_prefix("model.layers.")?.split_once('.')?;
+    let norms = if architecture.output_norms { OUTPUT_NORMS } else { INPUT_NORMS };
+    let (ours, _) = LAYER.iter().chain(&norms).find(|(_, theirs)| *theirs == part)?;
+    Some(format!("blk.{layer}.{ours}.{kind}"))
+}
+
+/// The llama.cpp name of a model family.
+pub(super) fn general_architecture(architecture: &Architecture) -> &str {
+    match architecture.family.as_str() {
+        "mistral" => "llama",
+        family => family,
+    }
+}
+
+/// For each row of a tensor in a GGUF file, its number in Hugging Face's tensor.
+pub(super) fn row_order(hugging_face_name: &str, rows: usize, architecture: &Architecture) -> Vec<usize> {
+    let mut order: Vec<usize> = (0..rows).collect();
+    if is_interleaved(hugging_face_name, general_architecture(architecture)) {
+        order.sort_by_key(|&row| interleaved_row(row, architecture.head_dim));
+    }
+    order
 }
 
 /// Whether llama.cpp's converter interleaves the rotary halves of this tensor's heads. It does so only for `llama`, the

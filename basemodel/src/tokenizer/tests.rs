@@ -27,16 +27,19 @@ struct Case {
 
 /// Checks that all texts of the fixture give the reference's ids, and decode to the same text if nothing is normalized.
 fn check(gguf: &str, expected: &str, lossless: bool) {
-    let tokenizer = rebuilt(gguf);
+    check_tokenizer(&rebuilt(gguf), gguf, expected, lossless);
+}
+
+fn check_tokenizer(tokenizer: &Tokenizer, gguf: &str, expected: &str, lossless: bool) {
     let cases: Vec<Case> = serde_json::from_slice(&fixture(expected)).unwrap();
     assert!(cases.len() > 200, "{} cases", cases.len());
     let wrong: Vec<_> = cases
         .iter()
         .filter(|case| {
             let same_text = || tokenizer.decode(&case.ids, false).unwrap() == case.text;
-            ids(&tokenizer, &case.text) != case.ids || (lossless && !same_text())
+            ids(tokenizer, &case.text) != case.ids || (lossless && !same_text())
         })
-        .map(|case| (&case.text, &case.ids, ids(&tokenizer, &case.text)))
+        .map(|case| (&case.text, &case.ids, ids(tokenizer, &case.text)))
         .collect();
     assert!(wrong.is_empty(), "{gguf}: {} of {} differ: {:#?}", wrong.len(), cases.len(), &wrong[..wrong.len().min(5)]);
 }
@@ -114,4 +117,27 @@ fn begin_tokens() {
         let bare = ids(&tokenizer, "hello");
         assert_eq!(framed, begin.into_iter().chain(bare).collect::<Vec<_>>(), "{name}");
     }
+}
+
+fn written(tokenizer: &Tokenizer) -> Result<Metadata, Error> {
+    let (rows, file) = (tokenizer.get_vocab_size(true) + 3, Path::new("model"));
+    let fields = to_gguf(tokenizer, rows, &crate::SpecialTokens::default(), &[2], file)?;
+    Ok(Metadata::new(file, fields.into_iter().collect()))
+}
+
+#[test]
+fn written_tokenizers_keep_their_kind_and_their_ids() {
+    for name in ["smollm", "gpt-2", "llama-bpe", "dbrx", "qwen2", "sentencepiece"] {
+        let metadata = written(&rebuilt(&format!("{name}.gguf"))).unwrap();
+        assert_eq!(metadata.text("tokenizer.ggml.pre").unwrap().unwrap_or("sentencepiece"), name);
+        check_tokenizer(&from_gguf(&metadata).unwrap(), name, &format!("{name}.json"), false);
+    }
+}
+
+#[test]
+fn an_unknown_way_to_split_text_is_not_written() {
+    let mut tokenizer = rebuilt("gpt-2.gguf");
+    tokenizer.with_normalizer(Some(tokenizers::normalizers::Lowercase)).unwrap();
+    let refused = written(&tokenizer).unwrap_err().to_string();
+    assert_eq!(refused, "model: writing a tokenizer that splits text in this way as GGUF is not supported");
 }

@@ -11,7 +11,7 @@ use tokenizers::models::bpe::Vocab;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum TokenType {
     /// Results from merges.
-    Normal,
+    Normal = 1,
     /// Replaces text without a token.
     Unknown,
     /// Never a part of text, such as beginning, end and turn marks.

@@ -1,6 +1,8 @@
 //! The command line of `ballast adapter`.
 
 use super::EvaluationArgs;
+use ballast_basemodel::GgufType;
+use clap::builder::{PossibleValuesParser, TypedValueParser};
 use clap::{Args, Subcommand, ValueEnum};
 use std::path::PathBuf;
 
@@ -17,7 +19,7 @@ pub(crate) enum AdapterCommand {
     Sweep(SweepArgs),
     /// Merge an adapter into its base model, and write the whole model for transformers.
     IntoBase(IntoBaseArgs),
-    /// Write an adapter as a GGUF file for llama.cpp.
+    /// Write an adapter, or the whole model with it, as a GGUF file for llama.cpp.
     ToGguf(ToGgufArgs),
     /// Remove from an adapter what works against the alignment of its base model (Safe LoRA).
     Project(ProjectArgs),
@@ -127,6 +129,9 @@ pub(crate) struct ToGgufArgs {
     /// The base model (directory, GGUF file or hf:org/name), when not where the adapter says.
     #[arg(long, value_name = "MODEL")]
     pub(crate) model: Option<String>,
+    /// Merge the adapter into its base model, and write the whole model with weights of this type.
+    #[arg(long, value_name = "TYPE", ignore_case = true, value_parser = gguf_types())]
+    pub(crate) merged: Option<GgufType>,
     #[command(flatten)]
     pub(crate) to: OutArgs,
 }
@@ -151,6 +156,14 @@ pub(crate) struct ProjectArgs {
     pub(crate) threshold: Option<f64>,
     #[command(flatten)]
     pub(crate) to: OutArgs,
+}
+
+fn gguf_types() -> impl TypedValueParser<Value = GgufType> {
+    PossibleValuesParser::new(["f16", "q8_0", "f32"]).map(|name| match name.to_lowercase().as_str() {
+        "f16" => GgufType::F16,
+        "q8_0" => GgufType::Q8_0,
+        _ => GgufType::F32,
+    })
 }
 
 fn parse_factor(text: &str) -> Result<f64, String> {

@@ -63,6 +63,8 @@ fn the_merged_model_answers_as_the_adapter_does() {
 
     scene.succeed(&["adapter", "to-gguf", "one", "--out", "gguf"]);
     assert!(scene.read("gguf/adapter.gguf").starts_with(b"GGUF\x03\0\0\0"));
+    scene.succeed(&["adapter", "to-gguf", "one", "--merged", "f16", "--out", "f16"]);
+    assert_eq!(answers(&scene, "f16/model.gguf", false), tuned);
 }
 
 #[test]
@@ -76,12 +78,16 @@ fn a_merged_model_has_the_chat_template_of_its_run() {
     assert!(template.contains("<|assistant|>"), "{template}");
     assert_eq!(json(&scene, "whole/tokenizer_config.json")["chat_template"], template);
     assert_eq!(scene.read("whole/LICENSE"), b"as it was");
+    scene.succeed(&["adapter", "to-gguf", "run", "--merged", "Q8_0", "--out", "gguf"]);
+    assert!(String::from_utf8_lossy(&scene.read("gguf/model.gguf")).contains(&template));
+    assert_eq!(scene.read("gguf/LICENSE"), b"as it was");
 }
 
 #[test]
 fn what_cannot_be_done_leaves_nothing() {
     let scene = scene();
     scene.succeed(&["adapter", "scale", "one", "0", "--out", "zero"]);
+    scene.succeed(&["adapter", "scale", "one", "1e12", "--out", "huge"]);
     fs::rename(scene.path("two/adapter"), scene.path("other")).unwrap();
     scene.edit_json("other/adapter_config.json", |config| config["base_model_name_or_path"] = "org/other".into());
     for (args, code, said) in [
@@ -94,6 +100,7 @@ fn what_cannot_be_done_leaves_nothing() {
             1,
             "error[B3009]: one/adapter was trained on model, other on org/other",
         ),
+        (&["to-gguf", "huge", "--merged", "f16", "--out", "new"], 1, "error[B3004]: tensor model.layers.0."),
         (&["into-base", "zero", "--out", "new"], 1, "error[B3009]: zero changes no weight of the model in F32"),
         (
             &["project", "one", "--aligned", "model", "--unaligned", "model", "--out", "new"],

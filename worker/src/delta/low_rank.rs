@@ -76,7 +76,7 @@ impl LowRank {
     }
 
     /// Adds a row of the product to `out`. `sum` is scratch memory of the same length.
-    pub(super) fn add_row(&self, row: usize, sum: &mut [f32], out: &mut [f32]) {
+    pub fn add_row(&self, row: usize, sum: &mut [f32], out: &mut [f32]) {
         sum.fill(0.0);
         let factors = self.b.chunks_exact(self.rank).nth(row).unwrap_or_default();
         for (factor, a) in factors.iter().zip(self.a.chunks_exact(sum.len().max(1))) {

@@ -1,5 +1,6 @@
 //! `ballast adapter into-base`
 
+use super::model_files::{Files, template_of_run, unreadable, with_licences};
 use super::out_directory::OutDirectory;
 use super::read;
 use crate::args::{IntoBaseArgs, LogFormat, WeightType};
@@ -8,14 +9,9 @@ use crate::evaluation::{Target, open_model};
 use crate::failure::coded;
 use crate::screen::{self, Screen};
 use ballast_basemodel::BaseModel;
-use ballast_data::{ModelText, choose_template};
-use ballast_proto::{ErrorCode, Failure, counted, json};
-use ballast_runfile::Data;
+use ballast_proto::{Failure, counted, json};
 use ballast_worker::delta::{Dtype, Merged, SHARD_BYTES, write_merged};
 use serde_json::{Map, Value};
-use std::collections::BTreeMap;
-use std::fmt::Display;
-use std::fs;
 use std::path::Path;
 
 const CONFIG: &str = "config.json";
@@ -35,17 +31,15 @@ const COPIED: [&str; 10] = [
     "merges.txt",
     "tokenizer.model",
 ];
-/// Beginnings of the names of files that a changed model must come with, too.
-const LICENCES: [&str; 4] = ["LICENSE", "LICENCE", "NOTICE", "USE_POLICY"];
 
 pub(super) fn run(args: &IntoBaseArgs, screen: &Screen) -> anyhow::Result<()> {
     let directory = OutDirectory::create(&args.to.out)?;
     let saved = read(&args.adapter)?;
     let target = Target::find(&args.adapter.to_string_lossy(), args.model.as_deref())?;
     let model = open_model(&target.model, target.revision.as_deref(), screen)?;
-    let mut files = files(&model, &target.model)?;
-    if target.data.template != Data::default().template {
-        set_template(&mut files, &target.data, &model)?;
+    let mut files = files(&model)?;
+    if let Some(source) = template_of_run(&target.data, &model)? {
+        set_template(&mut files, source)?;
     }
 
     let dtype = args.dtype.map(|dtype| match dtype {
@@ -79,38 +73,18 @@ fn told(out: &Path, merged: &Merged) -> String {
     format!("model       {}\nweights     {megabytes:.1} MB in {files}, {}\n", out.display(), type_name(merged.dtype))
 }
 
-/// Content by name.
-type Files = BTreeMap<String, Vec<u8>>;
-
 /// The files of the model beside its weights.
-fn files(model: &BaseModel, named: &str) -> anyhow::Result<Files> {
+fn files(model: &BaseModel) -> anyhow::Result<Files> {
     // Without a tokenizer, the model would be of no use.
     model.tokenizer().map_err(coded)?;
-    let Some(base) = model.directory() else {
-        let made = model.transformers_files().map_err(coded)?;
-        return Ok(made.into_iter().flatten().map(|(name, bytes)| (name.to_owned(), bytes)).collect());
-    };
-    let entries = fs::read_dir(base).map_err(|error| unreadable(named, &error))?;
-    let names = entries.filter_map(|entry| entry.ok()?.file_name().into_string().ok());
-    let is_licence = |name: &str| LICENCES.iter().any(|start| name.to_uppercase().starts_with(start));
-    let names = names.filter(|name| (COPIED.contains(&name.as_str()) || is_licence(name)) && base.join(name).is_file());
-    let files = names.map(|name| {
-        let path = base.join(&name);
-        let bytes = fs::read(&path).map_err(|error| unreadable(path.display(), &error))?;
-        Ok((name, bytes))
-    });
-    files.collect()
+    match model.transformers_files().map_err(coded)? {
+        Some(made) => Ok(made.into_iter().map(|(name, bytes)| (name.to_owned(), bytes)).collect()),
+        None => Ok(with_licences(model, &COPIED)?),
+    }
 }
 
 /// Replaces the model's own chat template by the one that its run file selected.
-fn set_template(files: &mut Files, data: &Data, model: &BaseModel) -> anyhow::Result<()> {
-    let text = ModelText::of(model).map_err(coded)?;
-    let template = choose_template(data, &text).map_err(coded)?;
-    let ids = |special| text.tokenizer.encode("a", special).map(|encoding| encoding.get_ids().first().copied()).ok();
-    // Other tools expect a template to write the beginning-of-sequence token itself.
-    let lacks_begin = template.tokenizer_adds_bos && !template.source.contains("bos_token") && ids(true) != ids(false);
-    let begin = if lacks_begin { "{{- bos_token -}}\n" } else { "" };
-    let source = format!("{begin}{}", template.source);
+fn set_template(files: &mut Files, source: String) -> anyhow::Result<()> {
     // Some tools only know the one in the tokenizer's configuration.
     edit(files, TOKENIZER_CONFIG, |config| drop(config.insert("chat_template".to_owned(), source.as_str().into())))?;
     files.insert(TEMPLATE.to_owned(), source.into_bytes());
@@ -133,8 +107,4 @@ fn type_name(dtype: Dtype) -> &'static str {
         Dtype::F16 => "float16",
         _ => "float32",
     }
-}
-
-fn unreadable(file: impl Display, error: &dyn Display) -> Failure {
-    Failure::new(ErrorCode::ModelMalformed, format!("{file}: {error}"))
 }

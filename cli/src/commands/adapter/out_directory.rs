@@ -54,6 +54,12 @@ impl OutDirectory {
         write().map_err(|error| failed(&self.out.join(name), &error))
     }
 
+    /// Writes the next part of a file.
+    pub(super) fn append(&self, name: &str, bytes: &[u8]) -> Result<(), Failure> {
+        let write = || File::options().create(true).append(true).open(self.partial.join(name))?.write_all(bytes);
+        write().map_err(|error| failed(&self.out.join(name), &error))
+    }
+
     /// Makes the files durable and moves them to their place. The `last` one is the one without which nobody reads the others; [`Self::put`]
     /// has written it. Returns the directory.
     pub(super) fn finish(mut self, last: &str) -> Result<PathBuf, Failure> {

@@ -1,16 +1,20 @@
 //! `ballast adapter to-gguf`
 
+use super::model_files::{template_of_run, with_licences};
 use super::out_directory::OutDirectory;
 use super::read;
 use crate::args::{LogFormat, ToGgufArgs};
+use crate::bars;
 use crate::evaluation::{Target, open_model};
+use crate::failure::coded;
 use crate::screen::{self, Screen};
-use ballast_basemodel::{AdaptedLayer, write_adapter};
+use ballast_basemodel::{AdaptedLayer, BaseModel, GgufModel, GgufType, write_adapter};
 use ballast_proto::{ErrorCode, Failure};
 use ballast_worker::delta::Delta;
 use serde_json::json;
 
-const FILE: &str = "adapter.gguf";
+const ADAPTER: &str = "adapter.gguf";
+const MODEL: &str = "model.gguf";
 
 pub(super) fn run(args: &ToGgufArgs, screen: &Screen) -> anyhow::Result<()> {
     let directory = OutDirectory::create(&args.to.out)?;
@@ -18,8 +22,58 @@ pub(super) fn run(args: &ToGgufArgs, screen: &Screen) -> anyhow::Result<()> {
     let target = Target::find(&args.adapter.to_string_lossy(), args.model.as_deref())?;
     let model = open_model(&target.model, target.revision.as_deref(), screen)?;
     saved.delta.check(&model)?;
+    match args.merged {
+        Some(kind) => merged(&model, &saved.delta, kind, &target, directory, screen),
+        None => adapter(&model, &saved.delta, directory, screen),
+    }
+}
+
+fn merged(
+    model: &BaseModel,
+    delta: &Delta,
+    kind: GgufType,
+    target: &Target,
+    directory: OutDirectory,
+    screen: &Screen,
+) -> anyhow::Result<()> {
+    let gguf = GgufModel::new(model, kind, template_of_run(&target.data, model)?.as_deref()).map_err(coded)?;
+    if let Some(window) = model.architecture().sliding_window {
+        screen.note(&format!("warning: llama.cpp ignores the sliding window: answers differ after {window} tokens"));
+    }
+    let add_adapter = |name: &str, row, values: &mut [f32]| {
+        if let Some(product) = name.strip_suffix(".weight").and_then(|layer| delta.layers.get(layer)) {
+            product.add_row(row, &mut vec![0.0; values.len()], values);
+        }
+    };
+    let tensors = gguf.tensors(&add_adapter);
+    let bar = bars::bar(screen, "tensors", tensors.len() as u64);
+    let mut parts = std::iter::once(Ok(gguf.beginning())).chain(tensors.inspect(|_| bar.inc(1)));
+    let bytes = parts.try_fold(0, |bytes, part| {
+        let part = part.map_err(coded)?;
+        directory.append(MODEL, &part)?;
+        anyhow::Ok(bytes + part.len())
+    });
+    bar.finish_and_clear();
+    let bytes = bytes?;
+    for (name, licence) in with_licences(model, &[])? {
+        directory.put(&name, &licence)?;
+    }
+    let path = directory.finish(MODEL)?.join(MODEL);
+    match screen.format() {
+        LogFormat::Json => screen.json(&json!({"event": "model_written", "model": path, "bytes": bytes})),
+        LogFormat::Text => {
+            let (path, megabytes) = (path.display(), bytes as f64 / 1e6);
+            screen::print(&format!(
+                "model       {path}\nweights     {megabytes:.1} MB, {kind:?}\nnext        llama-cli -m {path}\n"
+            ))?;
+        }
+    }
+    Ok(())
+}
+
+fn adapter(model: &BaseModel, delta: &Delta, directory: OutDirectory, screen: &Screen) -> anyhow::Result<()> {
     // llama.cpp scales by alpha / rank, and has no other scaling.
-    let delta = Delta::sum(&saved.delta.name, &[(1.0, &saved.delta)])?;
+    let delta = Delta::sum(&delta.name, &[(1.0, delta)])?;
     let layers = delta.layers.iter().map(|(layer, product)| AdaptedLayer {
         module: layer,
         rank: product.rank(),
@@ -28,14 +82,12 @@ pub(super) fn run(args: &ToGgufArgs, screen: &Screen) -> anyhow::Result<()> {
     });
     let layers: Vec<AdaptedLayer<'_>> = layers.collect();
     let file = write_adapter(model.architecture(), delta.rank() as f32, &layers).map_err(|layer| {
-        let message = format!(
-            "{}: llama.cpp has no adapters for {layer}: merge it with `ballast adapter into-base`, and convert the model",
-            delta.name
-        );
+        let message =
+            format!("{}: llama.cpp has no adapters for {layer}: write the whole model with --merged f16", delta.name);
         Failure::new(ErrorCode::AdapterUnusable, message)
     })?;
-    directory.put(FILE, &file)?;
-    let path = directory.finish(FILE)?.join(FILE);
+    directory.put(ADAPTER, &file)?;
+    let path = directory.finish(ADAPTER)?.join(ADAPTER);
     match screen.format() {
         LogFormat::Json => screen.json(&json!({"event": "adapter_written", "adapter": path, "rank": delta.rank()})),
         LogFormat::Text => {
