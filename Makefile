@@ -25,7 +25,7 @@ OWN_BUNDLE := $(TARGET_DIR)/ballast-gpu.tar.xz
 # What `make gpu-day` is told beside that; RESULTS=DIR names the directory of its results.
 GPU_DAY ?=
 
-.PHONY: help demo cuda softgpu test test-slow test-all test-cuda gpu-bundle test-gpu gpu-day mutants traffic parity bench growth lint fmt adapter-check model-check peft-env deploy-check advisories chaos night network recovery scale simulate crash-points s3-server gemm test-kubernetes
+.PHONY: help demo cuda softgpu test test-slow test-all test-cuda gpu-bundle test-gpu gpu-day mutants traffic parity bench study test-study growth lint fmt adapter-check gguf-check model-check peft-env deploy-check advisories chaos night network recovery scale simulate crash-points s3-server gemm test-kubernetes
 
 help:
 	@echo 'make demo           build, fetch SmolLM2-135M-Instruct, fine-tune it with LookAhead on two workers'
@@ -63,11 +63,14 @@ help:
 	@echo 'make bench          all that performance promises, beside PEFT and others, one JSON object a line (make peft-env first);'
 	@echo '                    QUICK=1 for what can be measured in 5 minutes, DTYPE=f32 or DTYPE=bf16 for one of the two, ONLY="training ..."'
 	@echo '                    for some parts (docs/benchmarks.md names them), ROUNDS=N for medians of so many (5)'
+	@echo 'make study          which method keeps refusals while a small model learns (docs/safety-study.md); the same command continues.'
+	@echo '                    MODEL=olmo2 for a shorter one on a larger model, PROMPTS=DIR for prompts on disk, RESULTS=DIR, ONLY="plain ..."'
 	@echo 'make growth         speed and memory as samples, rank, micro-batches and layers grow, one JSON object a line (make peft-env first);'
 	@echo '                    DTYPE=bf16, ROUNDS=N for medians, PLOT=FILE.svg for a plot'
 	@echo 'make gemm           matrix products of the CPU beside what its registers allow, one JSON object a line;'
 	@echo '                    ISA=avx512, ... for that instruction set alone'
 	@echo 'make adapter-check  load the adapter of RUN=DIR, and what `ballast adapter` makes of it, in peft and compare logits (make peft-env first)'
+	@echo 'make gguf-check     compare the files of `ballast adapter to-gguf` in llama.cpp (LLAMA_DEBUG=FILE) with peft (make peft-env first)'
 	@echo 'make model-check    compare the base model in MODEL=DIR with transformers: token ids, logits, greedy answers (make peft-env first)'
 	@echo 'make peft-env       the environment with torch and peft that bench, growth and adapter-check need, and the peer of recovery (3 GB)'
 	@echo 'make deploy-check   container file and Kubernetes manifests against linter and schemas'
@@ -88,11 +91,11 @@ demo:
 # The CUDA path is executed in every test run, on the software device. Where its compiler cannot be had, the tests fail unless
 # BALLAST_TEST_CUDA=skip says that this is known.
 SLOW_TESTS := --test chaos --test network --test night --test scale --test slow
-SLOW_CUDA := a_rank_that_dies a_slow_rank tcp_and_activation_checkpointing as_in_f64::mistral_window as_in_f64::qwen2
+SLOW_CUDA := a_rank_that_dies a_slow_rank tcp_and_activation_checkpointing as_in_f64::mistral_window as_in_f64::qwen2 distances_of_a_later_chunk
 test-all: test test-slow
 ifeq ($(BALLAST_TEST_CUDA),skip)
 WITHOUT_CUDA := $(CARGO) test --locked --workspace --features ballast-cli/fault-points
-test:
+test: test-study
 	$(WITHOUT_CUDA) --tests
 	@echo 'skipped: the CUDA backend (BALLAST_TEST_CUDA=skip)'
 
@@ -101,7 +104,7 @@ test-slow:
 	$(WITHOUT_CUDA) $(SLOW_TESTS)
 	$(WITHOUT_CUDA) --doc
 else
-test: cuda softgpu
+test: test-study cuda softgpu
 	@# Two modules of the worker's tests need a device.
 	$(CUDA_TEST) $(NO_DEVICE) --tests -- --skip whole_model:: --skip cuda_memory::
 	@$(MAKE) --no-print-directory test-cuda LEFT_OUT='$(SLOW_CUDA:%=--skip %)'
@@ -111,7 +114,7 @@ test-slow: cuda softgpu
 	$(CUDA_TEST) --no-run --test cli
 	$(CUDA_TEST) $(NO_DEVICE) $(SLOW_TESTS)
 	$(CUDA_TEST) --doc
-	$(CUDA_TEST) $(ON_DEVICE) --test cuda_cluster --test training -- $(SLOW_CUDA)
+	$(CUDA_TEST) $(ON_DEVICE) --test cuda --test cuda_cluster --test training -- $(SLOW_CUDA)
 	$(CARGO) build --locked $(CUDA_FEATURES) --example traffic
 	$(TRAFFIC) --small > $(TARGET_DIR)/traffic-small.jsonl
 	$(CARGO) test --locked --workspace --no-run --test cli
@@ -145,7 +148,7 @@ test-cuda: cuda $(if $(SOFTGPU_LIB),,softgpu)
 	python3 -m unittest discover --quiet bench/gpu/tests
 	$(CUDA_TEST) $(NO_DEVICE) --lib cuda::
 	$(CUDA_TEST) $(NO_DEVICE) --test cuda_libraries
-	$(CUDA_TEST) $(ON_DEVICE) --test cuda --test cuda_bits --test cuda_device --test cuda_nccl --test cuda_nccl_faults
+	$(CUDA_TEST) $(ON_DEVICE) --test cuda --test cuda_bits --test cuda_device --test cuda_nccl --test cuda_nccl_faults -- $(LEFT_OUT)
 	$(CUDA_TEST) $(ON_DEVICE) --test training -- whole_model:: cuda_memory:: $(LEFT_OUT)
 	@# Builds `ballast` too, which cuda_cluster starts.
 	$(CUDA_TEST) --no-run --test cli
@@ -259,6 +262,14 @@ bench:
 	@bench/run.py --ballast $(BALLAST) --tools $(TARGET_DIR)/release --peft-python $(PEFT) $(if $(QUICK),--quick) $(if $(DTYPE),--dtype $(DTYPE)) \
 		$(if $(ROUNDS),--rounds $(ROUNDS)) $(if $(ONLY),--only $(ONLY))
 
+study:
+	@$(CARGO) build --release --locked -p ballast-cli
+	@bench/study/study.py --ballast $(BALLAST) $(if $(MODEL),--model $(MODEL)) $(if $(PROMPTS),--prompts $(PROMPTS)) \
+		$(if $(RESULTS),--out $(RESULTS)) $(if $(ONLY),--only $(ONLY))
+
+test-study:
+	python3 -m unittest discover --quiet bench/study/tests
+
 gemm:
 	@$(GEMM_BUILD)
 	@$(TARGET_DIR)/release/examples/gemm $(ISA)
@@ -273,6 +284,10 @@ adapter-check:
 	$(TOOLS_BUILD)
 	$(PEFT) scripts/check_adapter_in_peft.py --dump-logits $(TARGET_DIR)/release/dump_logits $(RUN)/adapter
 	$(PEFT) scripts/check_adapter_commands.py --ballast $(BALLAST) $(RUN)/adapter
+
+gguf-check:
+	$(TOOLS_BUILD)
+	$(PEFT) scripts/check_gguf_in_llama_cpp.py --ballast $(BALLAST) --llama-debug $(or $(LLAMA_DEBUG),llama-debug)
 
 model-check:
 	$(TOOLS_BUILD)
