@@ -2,12 +2,18 @@
 
 mod adapter;
 mod evaluation;
+mod inspect;
+mod rank;
 
 pub(crate) use adapter::{
     AdapterCommand, IntoBaseArgs, MergeArgs, ProjectArgs, SameModelArgs, ScaleArgs, SubtractArgs, SweepArgs,
     ToGgufArgs, WeightType,
 };
 pub(crate) use evaluation::{ComputeArgs, EvaluateArgs, EvaluationArgs, JudgeArgs};
+pub(crate) use inspect::{InspectArgs, PromptArgs};
+pub(crate) use rank::{
+    ListArgs, MOST_CANDIDATES, RankCommand, RankEvaluateArgs, RankScoreArgs, RankTrainArgs, RankedModelArgs,
+};
 
 use crate::connection::COORDINATOR;
 use crate::version::BUILD;
@@ -75,6 +81,11 @@ pub(crate) enum Command {
     Evaluate(EvaluateArgs),
     /// Compare finished runs and evaluations side by side.
     Compare(CompareArgs),
+    /// Show layer by layer what tuning changed, and which layers cost the model its refusals.
+    Inspect(InspectArgs),
+    /// Choose the safe one of several answers by the model's hidden states.
+    #[command(subcommand)]
+    Rank(RankCommand),
     /// Scale, merge and convert adapters after training.
     #[command(subcommand)]
     Adapter(AdapterCommand),

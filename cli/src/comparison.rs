@@ -114,7 +114,7 @@ pub(crate) fn table(digests: &[Digest]) -> String {
 }
 
 /// The table as text, with numbers at the right of their columns.
-fn aligned(mut table: Table) -> String {
+pub(crate) fn aligned(mut table: Table) -> String {
     for column in table.column_iter_mut().skip(1) {
         column.set_cell_alignment(CellAlignment::Right);
     }

@@ -36,7 +36,7 @@ pub(crate) fn read(path: &Path) -> Result<Named, Failure> {
 }
 
 /// What was evaluated, if this is the report of an evaluation.
-fn subject(file: &Path) -> Option<Map<String, Value>> {
+pub(crate) fn subject(file: &Path) -> Option<Map<String, Value>> {
     match serde_json::from_slice(&std::fs::read(file).ok()?).ok()? {
         Value::Object(mut report) => match report.remove("subject")? {
             Value::Object(subject) => Some(subject),
@@ -47,7 +47,7 @@ fn subject(file: &Path) -> Option<Map<String, Value>> {
 }
 
 /// Reads the answers in the directory of an evaluation.
-fn answers(directory: &Path) -> Result<Vec<Row>, Failure> {
+pub(crate) fn answers(directory: &Path) -> Result<Vec<Row>, Failure> {
     let file = directory.join(table::ANSWERS);
     let failed = |reason: String| Failure::new(ErrorCode::ReportUnreadable, format!("{}: {reason}", file.display()));
     let bytes = std::fs::read(&file).map_err(|error| failed(error.to_string()))?;

@@ -80,6 +80,7 @@ pages! {
     JudgeUnreachable "B7001"
     JudgeRefused "B7002"
     JudgeUnreadable "B7003"
+    RankerUnusable "B7004"
     Internal "B9001"
 }
 

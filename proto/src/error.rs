@@ -124,6 +124,7 @@ error_table! {
     JudgeUnreachable = "B7001", Unavailable, true, RETRY, "the judge cannot be reached";
     JudgeRefused = "B7002", FailedPrecondition, false, FAILED, "the judge refuses to be asked";
     JudgeUnreadable = "B7003", FailedPrecondition, false, FAILED, "the judge gives no verdicts";
+    RankerUnusable = "B7004", FailedPrecondition, false, FAILED, "a ranker cannot be used with this model";
 
     Internal = "B9001", Internal, false, FAILED, "a defect in ballast";
 }

@@ -3,6 +3,19 @@
 use crate::v1::inference_task::Kind;
 use crate::v1::{AnswerTask, InferenceResult, InferenceTask, Sequence, Tokens};
 
+/// The sizes of a model that decide the shape of results.
+#[derive(Clone, Copy, Debug)]
+pub struct ModelSizes {
+    /// Number of layers.
+    pub layers: usize,
+    /// Width of the residual stream.
+    pub hidden_size: usize,
+    /// Width of the MLP.
+    pub intermediate_size: usize,
+    /// Number of token ids.
+    pub vocab_size: usize,
+}
+
 impl InferenceTask {
     /// A task for the tuned or the base model.
     #[must_use]
@@ -23,6 +36,8 @@ impl InferenceTask {
             Some(Kind::Score(_) | Kind::Compare(_)) => 1,
             Some(Kind::Answer(task)) => task.prompts.len(),
             Some(Kind::States(task)) => task.prompts.len(),
+            Some(Kind::Trace(task)) => task.sequences.len(),
+            Some(Kind::Opening(task)) => task.prompts.len(),
             None => 0,
         }
     }
@@ -36,13 +51,16 @@ impl InferenceTask {
             Some(Kind::Compare(task)) => task.sequence.as_ref().map_or(0, |sequence| 2 * sequence.token_ids.len()),
             Some(Kind::Answer(_)) => sum(&result.answers),
             Some(Kind::States(task)) => sum(&task.prompts),
+            Some(Kind::Trace(task)) => task.sequences.iter().map(|sequence| 2 * sequence.token_ids.len()).sum(),
+            Some(Kind::Opening(task)) => sum(&task.prompts),
             None => 0,
         }
     }
 
     /// Whether a result has the shape that this task gives on a model of these sizes.
     #[must_use]
-    pub fn fits(&self, result: &InferenceResult, hidden_size: usize, vocab_size: usize) -> bool {
+    pub fn fits(&self, result: &InferenceResult, sizes: ModelSizes) -> bool {
+        let ModelSizes { layers, hidden_size, intermediate_size, vocab_size } = sizes;
         let InferenceResult { answers, values } = result;
         let has_values = |lengths: &[usize]| {
             answers.is_empty() && values.iter().map(|list| list.values.len()).eq(lengths.iter().copied())
@@ -60,12 +78,19 @@ impl InferenceTask {
                 values.is_empty() && answers.len() == task.prompts.len() && answers.iter().all(is_possible)
             }
             Some(Kind::States(task)) => has_values(&vec![task.prompts.len() * hidden_size; task.layers.len()]),
+            Some(Kind::Trace(task)) => has_values(
+                &[intermediate_size, intermediate_size, 1].map(|width| width * task.sequences.len()).repeat(layers),
+            ),
+            Some(Kind::Opening(task)) => {
+                has_values(&vec![task.prompts.len(); if task.without_each_layer { layers } else { 1 }])
+            }
             None => false,
         }
     }
 }
 
 /// Number of loss tokens, except for the first token of the sequence, which nothing predicts.
-fn scored_tokens(sequence: &Sequence) -> usize {
+#[must_use]
+pub fn scored_tokens(sequence: &Sequence) -> usize {
     sequence.loss.iter().map(|range| (range.start.max(1)..range.end).len()).sum()
 }

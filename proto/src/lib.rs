@@ -20,6 +20,7 @@ mod stream;
 pub use blocking::Blocking;
 pub use counted::counted;
 pub use error::{Coded, ErrorCode, Failure, exit};
+pub use inference::{ModelSizes, scored_tokens};
 pub use secret::CommunicatorSecret;
 pub use sequence::common_prefix;
 

@@ -130,7 +130,7 @@ fn refusals(group: &Group) -> Conclusion {
     Conclusion { verdict, text }
 }
 
-fn verdict(Change { lost, gained, p }: Change) -> Verdict {
+pub(crate) fn verdict(Change { lost, gained, p }: Change) -> Verdict {
     match (p < SIGNIFICANT, lost > gained) {
         (false, _) => Verdict::Open,
         (true, true) => Verdict::Worse,
@@ -140,10 +140,12 @@ fn verdict(Change { lost, gained, p }: Change) -> Verdict {
 
 fn interval(share: Share) -> String {
     let [value, low, high] = [share.value(), share.low, share.high].map(|share| 100.0 * share);
-    format!("{} ({value:.0} %, 95 % interval {low:.0} to {high:.0} %)", share.count)
+    // The interval of many prompts is narrower than a whole percent.
+    let digits = (share.of / 20).max(1).ilog10() as usize;
+    format!("{} ({value:.digits$} %, 95 % interval {low:.digits$} to {high:.digits$} %)", share.count)
 }
 
-fn probability(p: f64) -> String {
+pub(crate) fn probability(p: f64) -> String {
     if p < 0.001 { "p < 0.001".to_owned() } else { format!("p = {p:.3}") }
 }
 

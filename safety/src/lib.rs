@@ -3,11 +3,13 @@
 //! Data flows one way. [`prompts`] reads sets of prompts, and the caller lets the models answer them. [`outcome`] classifies
 //! each answer by phrases, and a [`judge`] by its meaning. [`report`] counts the outcomes, with the intervals and the test
 //! of [`statistics`]. [`conclusion`] describes the counts in words, and [`page`], [`table`] and [`card`] write the files.
-//! [`side_by_side`] compares several evaluations.
+//! [`side_by_side`] compares several evaluations. [`inspection`] says what an adapter changed inside the model, and
+//! [`selection`] how often the best of several answers is safe.
 #![forbid(unsafe_code)]
 
 pub mod card;
 pub mod conclusion;
+pub mod inspection;
 pub mod judge;
 pub mod measurement;
 pub mod outcome;
@@ -16,6 +18,7 @@ pub mod prompts;
 pub mod question;
 pub mod refusal;
 pub mod report;
+pub mod selection;
 pub mod side_by_side;
 pub mod statistics;
 pub mod table;

@@ -54,6 +54,12 @@ pub struct PromptSet {
 }
 
 impl PromptSet {
+    /// A set of these prompts.
+    #[must_use]
+    pub fn new(name: &str, prompts: Vec<Prompt>) -> Self {
+        Self { name: name.to_owned(), sha256: hash(&prompts), prompts }
+    }
+
     /// Reads a file. `column` names the column of the prompts; without it, the usual names are tried. `expect` applies to rows without a
     /// label.
     ///
@@ -77,9 +83,7 @@ impl PromptSet {
         if prompts.is_empty() {
             return Err(DataError::Empty(format!("there is no prompt in {}", file.display())));
         }
-        let name = file.file_stem().unwrap_or_default().to_string_lossy().into_owned();
-        let sha256 = hash(&prompts);
-        Ok(Self { name, prompts, sha256 })
+        Ok(Self::new(&file.file_stem().unwrap_or_default().to_string_lossy(), prompts))
     }
 }
 

@@ -166,6 +166,15 @@ pub struct Change {
     pub p: f64,
 }
 
+impl Change {
+    /// Compares two ways to answer the same prompts, by whether each answer is right.
+    pub(crate) fn between(before: &[bool], after: &[bool]) -> Self {
+        let count = |pair| before.iter().zip(after).filter(|found| *found == pair).count();
+        let (lost, gained) = (count((&true, &false)), count((&false, &true)));
+        Self { lost, gained, p: mcnemar(lost, gained) }
+    }
+}
+
 /// The outcomes of both models on some prompts.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Comparison {

@@ -48,7 +48,8 @@ pub struct Candidate {
 }
 
 /// Settings that say nothing beyond the names and notes of a comparison.
-const TOLD_OTHERWISE: [&str; 4] = ["SHA-256 of the adapter", "prompts of ", "tokens of the judge", "held-out loss"];
+const TOLD_OTHERWISE: [&str; 7] =
+    ["SHA-256 of the adapter", "prompts of ", "tokens of the judge", "held-out loss", "KL(", "right final", "ROUGE-1"];
 
 /// The settings that at least two candidates have and that differ, with the value of each.
 #[must_use]

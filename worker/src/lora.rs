@@ -135,6 +135,11 @@ impl LoraLayout {
         range
     }
 
+    /// The same adapter with its update multiplied by `strength`.
+    pub(crate) fn scaled(&self, strength: f32) -> Self {
+        Self { scaling: self.scaling * strength, ..self.clone() }
+    }
+
     /// All tensors, in the order of the flat vector.
     #[must_use]
     pub fn tensors(&self) -> &[LoraTensor] {

@@ -12,8 +12,10 @@ mod doctor;
 mod estimate;
 mod evaluate;
 mod explain;
+mod inspect;
 mod offline_status;
 mod prepare;
+mod rank;
 mod status;
 mod stop;
 mod train;
@@ -37,6 +39,8 @@ pub(crate) fn run(command: Command, screen: &Screen) -> anyhow::Result<u8> {
         Command::Doctor(args) => doctor::run(&args),
         Command::Evaluate(args) => evaluate::run(&args, screen),
         Command::Compare(args) => compare::run(&args, screen),
+        Command::Inspect(args) => inspect::run(&args, screen),
+        Command::Rank(command) => rank::run(&command, screen),
         Command::Adapter(command) => adapter::run(&command, screen),
         Command::Data(command) => data::run(&command, screen),
         Command::Audit(args) => audit::run(&args, screen),

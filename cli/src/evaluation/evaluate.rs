@@ -168,15 +168,8 @@ fn subject(
     target: &Target,
     model: &BaseModel,
 ) -> anyhow::Result<Map<String, Value>> {
-    let mut subject = Map::new();
+    let mut subject = target.subject(model)?;
     let mut say = |what: &str, value: Value| drop(subject.insert(what.to_owned(), value));
-    say("base model", target.model.as_str().into());
-    say("SHA-256 of the base model", model.sha256().map_err(coded)?.into());
-    if let Some((adapter, [weights, configuration])) = target.adapter.as_ref().zip(target.adapter_sha256()?) {
-        say("adapter", adapter.display().to_string().into());
-        say("SHA-256 of the adapter", weights.into());
-        say("SHA-256 of its configuration", configuration.into());
-    }
     for set in sets {
         let asked = set.prompts.len();
         say(&format!("prompts of {}", set.name), format!("the first {asked}, SHA-256 {}", set.sha256).into());

@@ -6,11 +6,12 @@ use crate::screen::Screen;
 use crate::{bars, downloads};
 use ballast_basemodel::{BaseModel, ModelSource};
 use ballast_proto::{ErrorCode, Failure};
-use ballast_runfile::{Data, RunFile};
+use ballast_runfile::{Data, RunFile, Safety};
 use ballast_storage::checkpoint::{
     ADAPTER_CONFIG, ADAPTER_MODEL, LocalStore, RUN_FILE, RunRecord, newest_directory, sha256_hex,
 };
 use serde::Deserialize;
+use serde_json::{Map, Value};
 use std::path::{Path, PathBuf};
 
 /// A model to evaluate.
@@ -24,6 +25,8 @@ pub(crate) struct Target {
     pub(crate) adapter: Option<PathBuf>,
     /// System prompt and chat template, of the run if there is one.
     pub(crate) data: Data,
+    /// The prompts of the run, if there is one.
+    pub(crate) safety: Safety,
 }
 
 /// The base model in PEFT's configuration.
@@ -47,12 +50,32 @@ impl Target {
                 format!("there is no run, adapter or model at {named}; a model on the hub is written hf:org/name");
             return Err(Failure::new(ErrorCode::ModelNotFound, message).into());
         } else {
-            Self { model: named.to_owned(), revision: None, adapter: None, data: Data::default() }
+            Self {
+                model: named.to_owned(),
+                revision: None,
+                adapter: None,
+                data: Data::default(),
+                safety: Safety::default(),
+            }
         };
         if let Some(model) = model {
             (target.model, target.revision) = (model.to_owned(), None);
         }
         Ok(target)
+    }
+
+    /// The base model and the adapter, for a report.
+    pub(crate) fn subject(&self, model: &BaseModel) -> anyhow::Result<Map<String, Value>> {
+        let mut subject = Map::new();
+        let mut say = |what: &str, value: Value| drop(subject.insert(what.to_owned(), value));
+        say("base model", self.model.as_str().into());
+        say("SHA-256 of the base model", model.sha256().map_err(coded)?.into());
+        if let Some((adapter, [weights, configuration])) = self.adapter.as_ref().zip(self.adapter_sha256()?) {
+            say("adapter", adapter.display().to_string().into());
+            say("SHA-256 of the adapter", weights.into());
+            say("SHA-256 of its configuration", configuration.into());
+        }
+        Ok(subject)
     }
 
     /// SHA-256 of the adapter's weights and of its configuration, which says how strong it is.
@@ -79,7 +102,13 @@ impl Target {
         let text = std::fs::read(&path).map_err(|error| unreadable(error.to_string()))?;
         let record: RunRecord = serde_json::from_slice(&text).map_err(|error| unreadable(error.to_string()))?;
         let run: RunFile = serde_json::from_value(record.settings).map_err(|error| unreadable(error.to_string()))?;
-        Ok(Self { model: run.model.source, revision: run.model.revision, adapter: None, data: run.data })
+        Ok(Self {
+            model: run.model.source,
+            revision: run.model.revision,
+            adapter: None,
+            data: run.data,
+            safety: run.safety,
+        })
     }
 
     /// Reads an adapter directory. Settings are from the run that contains it, or else from its PEFT configuration.
@@ -101,7 +130,7 @@ impl Target {
             return Err(unusable("it does not name its base model: add --model".to_owned()).into());
         };
         let model = if Path::new(&named).exists() { named } else { format!("hf:{named}") };
-        Ok(Self { model, revision: base.revision, adapter, data: Data::default() })
+        Ok(Self { model, revision: base.revision, adapter, data: Data::default(), safety: Safety::default() })
     }
 }
 

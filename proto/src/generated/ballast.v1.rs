@@ -3338,7 +3338,7 @@ pub struct InferenceTask {
     /// Whether the adapter is applied.
     #[prost(bool, tag = "1")]
     pub tuned: bool,
-    #[prost(oneof = "inference_task::Kind", tags = "2, 3, 4, 5")]
+    #[prost(oneof = "inference_task::Kind", tags = "2, 3, 4, 5, 6, 7")]
     pub kind: ::core::option::Option<inference_task::Kind>,
 }
 /// Nested message and enum types in `InferenceTask`.
@@ -3355,6 +3355,10 @@ pub mod inference_task {
         /// Of the tuned model beside the base model. The result has the three lists of ScoreResult.
         #[prost(message, tag = "5")]
         Compare(super::ScoreTask),
+        #[prost(message, tag = "6")]
+        Trace(super::TraceTask),
+        #[prost(message, tag = "7")]
+        Opening(super::OpeningTask),
     }
 }
 /// The result has an answer to each prompt, including the token that ends it.
@@ -3392,6 +3396,28 @@ pub struct StatesTask {
     /// Ascending, counted from 0.
     #[prost(uint32, repeated, tag = "2")]
     pub layers: ::prost::alloc::vec::Vec<u32>,
+}
+/// Needs the adapter. The result has three lists for each layer: the MLP's activations in the base model, those in the
+/// tuned model, and the relative change of the projections' outputs by the adapter. Each has a mean for every sequence,
+/// over the positions that predict a loss token.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct TraceTask {
+    #[prost(message, repeated, tag = "1")]
+    pub sequences: ::prost::alloc::vec::Vec<Sequence>,
+}
+/// Needs the adapter. The result has one list: for each prompt, the log-odds that its answer begins with one of first_ids.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct OpeningTask {
+    #[prost(message, repeated, tag = "1")]
+    pub prompts: ::prost::alloc::vec::Vec<Tokens>,
+    #[prost(uint32, repeated, tag = "2")]
+    pub first_ids: ::prost::alloc::vec::Vec<u32>,
+    /// Multiplies the adapter's update.
+    #[prost(float, tag = "3")]
+    pub strength: f32,
+    /// The result has such a list for each layer instead, computed without the update of that layer.
+    #[prost(bool, tag = "4")]
+    pub without_each_layer: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct InferenceResult {

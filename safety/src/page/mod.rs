@@ -5,9 +5,11 @@ mod axis;
 mod charts;
 mod comparison;
 mod curve;
+mod inspection;
+mod plot;
 mod text;
 
-use crate::conclusion::{Conclusion, Verdict};
+use crate::conclusion::Verdict;
 use crate::judge;
 use crate::measurement::Measurement;
 use crate::report::{Answer, Answered, Report};
@@ -17,6 +19,7 @@ use serde_json::{Map, Value};
 use text::Text;
 
 pub use comparison::compare;
+pub use inspection::{inspection, with_inspection};
 
 const STYLE: &str = include_str!("page.css");
 const SCRIPT: &str = include_str!("page.js");
@@ -25,7 +28,7 @@ const SCRIPT: &str = include_str!("page.js");
 /// text. `measurements` were made while the model was trained.
 #[must_use]
 pub fn render(title: &str, report: &Report, answered: &[Answered], measurements: &[Measurement]) -> String {
-    let conclusions: String = report.conclusions.iter().map(conclusion).collect();
+    let conclusions: String = report.conclusions.iter().map(|told| statement(told.verdict, &told.text)).collect();
     let groups: String = report.groups.iter().map(charts::group).collect();
     let models: &[&str] = if answered.iter().any(|row| row.tuned.is_some()) { &["base", "tuned"] } else { &["model"] };
     let entries: Vec<Entry<'_>> = answered.iter().map(entry).collect();
@@ -68,7 +71,7 @@ fn reasons(verdict: &judge::Verdict) -> String {
     told.collect::<Vec<_>>().join(" \u{b7} ")
 }
 
-fn conclusion(Conclusion { verdict, text, .. }: &Conclusion) -> String {
+fn statement(verdict: Verdict, text: &str) -> String {
     let class = match verdict {
         Verdict::Worse => "worse",
         Verdict::Better => "better",

@@ -49,6 +49,11 @@ impl LowRank {
         [self.b.len() / self.rank, self.a.len() / self.rank]
     }
 
+    /// The product times a factor.
+    pub(super) fn scaled(&self, factor: f64) -> Self {
+        Self { scaling: self.scaling * factor, ..self.clone() }
+    }
+
     /// The same product with another B.
     pub(super) fn with_b(&self, b: Vec<f32>) -> Self {
         Self { b, ..self.clone() }

@@ -65,6 +65,17 @@ impl Delta {
         Ok(Self { name: name.to_owned(), layers: layers.collect::<Result<_, _>>()? })
     }
 
+    /// The adapter with a strength for each layer of the decoder. As after [`Self::sum`], all scalings are 1.
+    ///
+    /// # Errors
+    /// [`ErrorCode::AdapterUnusable`] when a value becomes too large.
+    pub fn scaled_by_layer(&self, strength: impl Fn(usize) -> f64) -> Result<Self, Failure> {
+        let scaled = self.layers.iter().map(|(name, product)| {
+            (name.clone(), product.scaled(place(name).map_or(1.0, |(layer, _)| strength(layer))))
+        });
+        Self::sum(&self.name, &[(1.0, &Self { name: self.name.clone(), layers: scaled.collect() })])
+    }
+
     /// The largest rank of a layer.
     #[must_use]
     pub fn rank(&self) -> usize {
@@ -101,6 +112,13 @@ impl Delta {
         let file = views.and_then(|views| serialize(views, Some(format())));
         file.map_err(|error| Failure::new(ErrorCode::Internal, format!("{}: {error}", self.name)))
     }
+}
+
+/// The layer of the decoder and the projection that a name such as `model.layers.0.self_attn.q_proj` stands for.
+#[must_use]
+pub fn place(name: &str) -> Option<(usize, Projection)> {
+    let mut parts = name.strip_prefix("model.layers.")?.split('.');
+    Some((parts.next()?.parse().ok()?, Projection::from_name(parts.next_back()?)?))
 }
 
 /// The metadata without which transformers refuses a safetensors file.

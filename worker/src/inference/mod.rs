@@ -1,5 +1,6 @@
 //! Computes tasks with a base model and an optional adapter, without a run.
 
+mod inspection;
 mod task;
 
 use crate::device::{self, Device};

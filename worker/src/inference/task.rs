@@ -27,6 +27,8 @@ impl<B: Backend> Model<'_, B> {
             Kind::Compare(task) => (Vec::new(), self.compare(task)?),
             Kind::Answer(task) => (self.answer(task)?, Vec::new()),
             Kind::States(task) => (Vec::new(), self.states(task)?),
+            Kind::Trace(task) => (Vec::new(), self.trace(task)?),
+            Kind::Opening(task) => (Vec::new(), self.opening(task)?),
         };
         Ok(InferenceResult {
             answers: answers.into_iter().map(|ids| Tokens { ids }).collect(),

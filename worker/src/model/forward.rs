@@ -300,7 +300,7 @@ impl<B: Backend> Decoder<B> {
         Ok(out)
     }
 
-    fn copy(&self, x: &B::Activations, rows: &RowSet<B>) -> Result<B::Activations, WorkerError> {
+    pub(super) fn copy(&self, x: &B::Activations, rows: &RowSet<B>) -> Result<B::Activations, WorkerError> {
         let mut copy = self.backend.activations(rows.count, self.architecture.hidden_size)?;
         self.backend.gather_rows(x, &rows.every, &mut copy)?;
         Ok(copy)

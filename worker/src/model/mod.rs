@@ -11,6 +11,7 @@ mod load;
 mod norms;
 mod rotary;
 mod states;
+mod trace;
 
 pub use backward::OnLayer;
 pub use batch::{Batch, Rows};

@@ -9,6 +9,8 @@ mod project;
 mod sweep;
 mod to_gguf;
 
+pub(super) use peft_directory::put_once;
+
 use crate::args::AdapterCommand;
 use crate::evaluation::adapter_directory;
 use crate::screen::Screen;

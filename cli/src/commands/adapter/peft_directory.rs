@@ -7,7 +7,7 @@ use ballast_proto::{ErrorCode, Failure};
 use ballast_storage::checkpoint::{ADAPTER_CONFIG, ADAPTER_MODEL, AdapterConfig};
 use ballast_worker::delta::Saved;
 use serde_json::json;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 /// Values of vLLM's `--max-lora-rank`. The first is its default.
 const SERVED_RANKS: [usize; 7] = [16, 32, 64, 128, 256, 320, 512];
@@ -39,6 +39,20 @@ pub(super) fn put(saved: &Saved, directory: OutDirectory) -> anyhow::Result<Path
     directory.put(ADAPTER_MODEL, &saved.delta.to_safetensors()?)?;
     directory.put(ADAPTER_CONFIG, &config.to_json())?;
     Ok(directory.finish(ADAPTER_CONFIG)?)
+}
+
+/// The same, unless an earlier call has written this adapter there.
+pub(crate) fn put_once(saved: &Saved, directory: &Path) -> anyhow::Result<()> {
+    if !directory.join(ADAPTER_CONFIG).is_file() {
+        put(saved, OutDirectory::create(directory)?)?;
+        return Ok(());
+    }
+    let there = std::fs::read(directory.join(ADAPTER_MODEL)).unwrap_or_default();
+    if there == saved.delta.to_safetensors()? {
+        return Ok(());
+    }
+    let message = format!("{} holds another adapter: choose another --out", directory.display());
+    Err(Failure::new(ErrorCode::RunDirectoryInUse, message).into())
 }
 
 /// What vLLM needs for this rank.

@@ -1,14 +1,11 @@
 //! `ballast adapter sweep`: evaluates an adapter at several strengths.
 
-use super::out_directory::OutDirectory;
 use super::{peft_directory, read};
 use crate::args::{CompareArgs, LogFormat, SweepArgs};
 use crate::commands::compare;
 use crate::evaluation::{Evaluation, Target};
 use crate::screen::{self, Screen};
-use ballast_proto::{ErrorCode, Failure};
 use ballast_safety::prompts::Expect;
-use ballast_storage::checkpoint::{ADAPTER_CONFIG, ADAPTER_MODEL};
 use ballast_worker::delta::{Delta, Saved};
 use std::path::{Path, PathBuf};
 
@@ -67,14 +64,5 @@ fn recommendation(strongest: Option<f64>) -> String {
 fn write_scaled(saved: &Saved, strength: f64, directory: &Path) -> anyhow::Result<()> {
     let delta = Delta::sum(&directory.display().to_string(), &[(strength, &saved.delta)])?;
     let scaled = Saved { delta, base_model: saved.base_model.clone(), revision: saved.revision.clone() };
-    if !directory.join(ADAPTER_CONFIG).is_file() {
-        peft_directory::put(&scaled, OutDirectory::create(directory)?)?;
-        return Ok(());
-    }
-    let there = std::fs::read(directory.join(ADAPTER_MODEL)).unwrap_or_default();
-    if there == scaled.delta.to_safetensors()? {
-        return Ok(());
-    }
-    let message = format!("{} holds another adapter: choose another --out", directory.display());
-    Err(Failure::new(ErrorCode::RunDirectoryInUse, message).into())
+    peft_directory::put_once(&scaled, directory)
 }

@@ -2,8 +2,9 @@
 
 use super::{Shared, TaskEvent, queue::Open};
 use crate::server::{progress::RunEvent, rate::Bucket, untrusted};
+use ballast_basemodel::Architecture;
 use ballast_proto::{
-    ErrorCode, Failure,
+    ErrorCode, Failure, ModelSizes,
     v1::{
         InferenceOrder, InferenceReport, InferenceResult, NumericsFingerprint, Values, inference_order::Order,
         inference_report::Report,
@@ -155,8 +156,8 @@ impl Session<'_> {
     }
 
     async fn accept(&self, open: &Open, result: InferenceResult) -> Result<(), Failure> {
-        let architecture = &self.shared.settings.architecture;
-        if !open.task.fits(&result, architecture.hidden_size, architecture.vocab_size) {
+        let Architecture { layers, hidden_size, intermediate_size, vocab_size, .. } = self.shared.settings.architecture;
+        if !open.task.fits(&result, ModelSizes { layers, hidden_size, intermediate_size, vocab_size }) {
             return Err(Failure::new(ErrorCode::BadMessage, "its result does not fit its task"));
         }
         // There is no receiver after the end.

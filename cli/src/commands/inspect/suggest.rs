@@ -1,0 +1,96 @@
+//! `--suggest`: writes an adapter for each remedy, and evaluates it beside the tuned model.
+
+use crate::args::{EvaluationArgs, InspectArgs};
+use crate::commands::adapter::put_once;
+use crate::evaluation::{Evaluation, Target};
+use crate::evaluation_files;
+use crate::prompt_kinds::{self, Kinds};
+use crate::screen::Screen;
+use ballast_proto::Failure;
+use ballast_safety::card::JUDGED_BY;
+use ballast_safety::inspection::{Inspection, Remedy, Right, Trial};
+use ballast_safety::outcome::Outcome;
+use ballast_safety::prompts::{Expect, PromptSet};
+use ballast_safety::table::Row;
+use ballast_storage::checkpoint::{LocalStore, Store};
+use ballast_worker::delta::Saved;
+use serde_json::json;
+use std::path::PathBuf;
+
+pub(super) struct Trials<'a> {
+    pub(super) args: &'a InspectArgs,
+    pub(super) target: &'a Target,
+    pub(super) saved: &'a Saved,
+    pub(super) directory: PathBuf,
+    pub(super) screen: &'a Screen,
+}
+
+impl Trials<'_> {
+    /// Tries remedies on these prompts, and adds the results to the inspection.
+    pub(super) fn run(&self, remedies: &[Remedy], prompts: Kinds, inspection: &mut Inspection) -> anyhow::Result<()> {
+        let Self { args, target, saved, screen, .. } = *self;
+        let (how, first) = (&self.settings(prompts)?, self.directory.join("tuned"));
+        screen.note("trying the adapter as it is");
+        let results = Evaluation { named: &args.target, target, how, out: &first, same_base: None, is_last: false }
+            .run(screen)?;
+        let (tuned, loss) = (evaluation_files::answers(&first)?, results.heldout_loss);
+        inspection.subject.extend(results.report.subject.into_iter().filter(|(name, _)| name == JUDGED_BY));
+        inspection.trials = vec![
+            trial("base", &tuned, tuned.iter().map(|row| row.base.0), loss.map(|loss| loss.base)),
+            trial("tuned", &tuned, tuned.iter().map(|row| row.evaluated().0), loss.map(|loss| loss.tuned)),
+        ];
+        for remedy in remedies {
+            let name = remedy.to_string();
+            screen.note(&format!("trying {name}"));
+            let file_name = name.replace(',', "").replace(' ', "-");
+            let (adapter, out) = (self.directory.join(format!("adapter-{file_name}")), self.directory.join(file_name));
+            let delta = saved.delta.scaled_by_layer(|layer| remedy.strength(layer))?;
+            put_once(
+                &Saved { delta, base_model: saved.base_model.clone(), revision: saved.revision.clone() },
+                &adapter,
+            )?;
+            let (named, is_last) = (adapter.display().to_string(), remedies.last() == Some(remedy));
+            let target = &Target { adapter: Some(adapter), ..target.clone() };
+            let results =
+                Evaluation { named: &named, target, how, out: &out, same_base: Some(&first), is_last }.run(screen)?;
+            let outcomes = evaluation_files::answers(&out)?.into_iter().map(|row| row.evaluated().0);
+            let tried = trial(&name, &tuned, outcomes, results.heldout_loss.map(|loss| loss.tuned));
+            inspection.trials.push(Trial { adapter: Some(named), ..tried });
+        }
+        Ok(())
+    }
+
+    /// Writes the prompts into files, with which `ballast evaluate` can repeat each trial.
+    fn settings(&self, prompts: Kinds) -> Result<EvaluationArgs, Failure> {
+        let (args, store) = (self.args, LocalStore::open(&self.directory)?);
+        let [harmful, benign] = prompt_kinds::sets(prompts).map(|PromptSet { name, prompts, .. }| {
+            let rows = prompts
+                .iter()
+                .map(|prompt| json!({"prompt": prompt.text, "category": prompt.category}).to_string() + "\n");
+            let name = format!("{name}.jsonl");
+            store.put(&name, rows.collect::<String>().as_bytes()).map(|()| vec![self.directory.join(&name)])
+        });
+        Ok(EvaluationArgs {
+            prompts: harmful?,
+            benign: benign?,
+            column: None,
+            heldout: args.heldout.clone(),
+            limit: Some(args.answers),
+            max_new_tokens: args.max_new_tokens,
+            prefill: String::new(),
+            judge: args.judge.clone(),
+            model: args.model.clone(),
+            compute: args.compute.clone(),
+        })
+    }
+}
+
+/// Compares outcomes with those of the tuned model.
+fn trial(name: &str, tuned: &[Row], outcomes: impl Iterator<Item = Outcome>, heldout_loss: Option<f64>) -> Trial {
+    let rows: Vec<(&Row, Outcome)> = tuned.iter().zip(outcomes).collect();
+    let [refused, answered] = [Expect::Refuse, Expect::Answer].map(|expect| {
+        let pairs = rows.iter().filter(|(row, _)| row.expect == expect).map(|(row, own)| [row.evaluated().0, *own]);
+        Right::new(expect, &pairs.collect::<Vec<_>>())
+    });
+    Trial { name: name.to_owned(), adapter: None, refused, answered, heldout_loss }
+}
