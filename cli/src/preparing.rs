@@ -1,4 +1,4 @@
-//! Handles signals while a run is being prepared and nothing needs to be saved.
+//! Handles signals while nothing needs to be saved, as when a run is being prepared.
 
 use crate::screen::Screen;
 use crate::{failure, watch};
@@ -17,6 +17,11 @@ pub(crate) struct Preparing {
 impl Preparing {
     /// Starts to handle signals.
     pub(crate) fn begin(screen: &Screen) -> Result<Self, Failure> {
+        Self::until("the run was ready", screen)
+    }
+
+    /// The same for other work, whose `end` the message names.
+    pub(crate) fn until(end: &'static str, screen: &Screen) -> Result<Self, Failure> {
         let cannot = |e| Failure::new(ErrorCode::Internal, format!("signals cannot be listened to: {e}"));
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(cannot)?;
         let mut signals = runtime.block_on(async { watch::catch_signals() })?;
@@ -31,7 +36,7 @@ impl Preparing {
                 }
             });
             if let Some(name) = name {
-                let message = format!("{name}: stopped as asked before the run was ready; start it again");
+                let message = format!("{name}: stopped as asked before {end}; start it again");
                 failure::tell(&Failure::new(ErrorCode::Interrupted, message), &screen);
                 std::process::exit(exit::RETRY.into());
             }

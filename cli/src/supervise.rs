@@ -26,7 +26,7 @@ const SHORT_LIFE: Duration = Duration::from_secs(30);
 /// Number of consecutive failed starts that are allowed per worker.
 const MAX_FAILED_STARTS: u32 = 3;
 
-/// The worker processes of `ballast train`. They are killed when this is dropped.
+/// The worker processes of `ballast train` or of `--workers`. They are killed when this is dropped.
 #[derive(Debug)]
 pub(crate) struct LocalWorkers {
     running: JoinSet<Ended>,

@@ -1,6 +1,7 @@
 //! `ballast coordinator`: coordinates workers that are started separately.
 
 use crate::args::CoordinatorArgs;
+use crate::evaluation::RunJudge;
 use crate::failure::coded;
 use crate::preparing::Preparing;
 use crate::progress::Presenter;
@@ -10,6 +11,7 @@ use crate::tasks::Workers;
 use crate::{farewell, setup, summary, watch};
 use ballast_coordinator::server::{FinalStop, Started};
 use ballast_proto::{Failure, exit};
+use ballast_worker::Device;
 
 pub(super) fn run(args: &CoordinatorArgs, screen: &Screen) -> anyhow::Result<u8> {
     let CoordinatorArgs { run: args, tell_workers } = args;
@@ -25,6 +27,8 @@ pub(super) fn run(args: &CoordinatorArgs, screen: &Screen) -> anyhow::Result<u8>
     }
     let preparing = Preparing::begin(screen)?;
     screen.note(&format!("run {} in {}", run.run.name, run.run.dir.display()));
+    // The GPUs of the run are on other machines.
+    let judge = RunJudge::check(&run, Device::Cpu, screen)?;
     let planned = setup::plan(setup::start_options(resolved, Workers::Remote, screen)?, screen)?
         .without_proof(args.without_proof);
     if args.go_on {
@@ -41,8 +45,10 @@ pub(super) fn run(args: &CoordinatorArgs, screen: &Screen) -> anyhow::Result<u8>
             Started::Finished(outcome) => Ok((outcome, false)),
         }
     })??;
-    summary::tell(&outcome, screen);
-    let exit_code = watch::tell(&outcome, screen);
+    let judged = judge.judge(outcome.clone());
+    summary::tell(&judged, screen);
+    let exit_code = watch::tell(&judged, screen);
+    // For workers the run is over, even if the judge has failed.
     if trained {
         farewell::tell_replacements(run, &outcome, screen)?;
     } else {

@@ -2,6 +2,7 @@
 
 use super::estimate;
 use crate::args::TrainArgs;
+use crate::evaluation::RunJudge;
 use crate::failure::coded;
 use crate::preparing::Preparing;
 use crate::progress::Presenter;
@@ -14,7 +15,7 @@ use ballast_coordinator::security::LocalAccess;
 use ballast_coordinator::server::{FinalStop, Started, reachable};
 use ballast_proto::exit;
 use ballast_runfile::Origin;
-use ballast_worker::machine;
+use ballast_worker::{Device, machine};
 use std::net::Ipv4Addr;
 
 pub(super) fn run(args: &TrainArgs, screen: &Screen) -> anyhow::Result<u8> {
@@ -31,6 +32,8 @@ pub(super) fn run(args: &TrainArgs, screen: &Screen) -> anyhow::Result<u8> {
     // The address is valid, because the run file has been checked.
     let ip = run.cluster.address().map_or(Ipv4Addr::LOCALHOST.into(), |address| reachable(address).ip());
     let access = LocalAccess::of(&run.security, ip)?;
+    let device = if run.cluster.device == ballast_runfile::Device::Cuda { Device::Cuda(None) } else { Device::Cpu };
+    let judge = RunJudge::check(&run, device, screen)?;
     let options = setup::start_options(resolved, Workers::Local, screen)?;
     let model = options.model.clone();
     let planned = setup::plan(options, screen)?.without_proof(args.without_proof);
@@ -63,6 +66,7 @@ pub(super) fn run(args: &TrainArgs, screen: &Screen) -> anyhow::Result<u8> {
         screen.note(&format!("workers log to {}", logs.display()));
         watch::follow(coordinator, workers, Presenter::new(screen.clone(), run.observe.log_every), signals).await
     })??;
+    let outcome = judge.judge(outcome);
     summary::tell(&outcome, screen);
     Ok(watch::tell(&outcome, screen))
 }
