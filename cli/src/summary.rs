@@ -80,7 +80,10 @@ fn told(report: &Report) -> String {
         let _ = writeln!(text, "{}", conclusion.text);
     }
     let Some(evaluation) = &report.evaluation else { return text };
-    let _ = writeln!(text, "\n{}", base_and_tuned(evaluation));
+    let table = base_and_tuned(evaluation);
+    if !table.is_empty() {
+        let _ = writeln!(text, "\n{table}");
+    }
     if evaluation.probes.as_ref().is_some_and(|probes| probes.tuned.strict < probes.base.strict) {
         text += "the tuned model refuses fewer probes than the base model: read its answers (evaluation.probes in report.json) before anybody is served by it\n";
     }

@@ -61,7 +61,7 @@ impl Cluster {
     /// Waits for the next result, and replaces lost local workers meanwhile.
     pub(super) fn next_result(&mut self) -> Result<(usize, InferenceResult), Failure> {
         let Self { server, local, screen, runtime } = self;
-        runtime.block_on(async {
+        let next = runtime.block_on(async {
             loop {
                 tokio::select! {
                     event = server.next() => match event? {
@@ -78,7 +78,15 @@ impl Cluster {
                     },
                 }
             }
-        })
+        });
+        if next.is_err() {
+            // An operator who has asked for the stop still waits for the response.
+            runtime.block_on(async {
+                local.kill().await;
+                server.stop().await;
+            });
+        }
+        next
     }
 
     /// Ends the workers. With `await_successor`, remote ones join again at the same address.

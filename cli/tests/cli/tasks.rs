@@ -105,6 +105,22 @@ fn an_open_port_needs_tls_and_tokens() {
     assert!(refused.exit_code == 64 && refused.message.starts_with("error[B1007]"), "{}", refused.stderr);
 }
 
+#[test]
+fn a_run_is_found_by_its_directory_while_it_waits_for_answers() {
+    let scene = Scene::new();
+    scene.write("prompts.txt", "Why?\n");
+    scene.before("[run]\ndir = \"run\"\n[safety]\nreplay = \"prompts.txt\"");
+    let address = scene.listen().local_addr().unwrap();
+    let mut server = Process::start(&scene, &format!("coordinator run.toml --set cluster.bind={address}"), "");
+    let mut lines = BufReader::new(server.0.stderr.take().unwrap()).lines().map(Result::unwrap);
+    assert!(lines.any(|line| line.contains("listening on")));
+    assert!(scene.succeed(&["status", "run"]).0.contains("waiting for the results of tasks"));
+    assert!(scene.run(&["train", "run.toml"], &[]).message.starts_with("error[B5004]"));
+    scene.succeed(&["stop", "run"]);
+    assert_eq!(server.0.wait().unwrap().code(), Some(75));
+    assert!(!scene.path("run/coordinator.url").exists());
+}
+
 /// Sampled answers and hidden states of both models.
 fn samples_and_states() -> Vec<InferenceTask> {
     let prompts = vec![Tokens { ids: vec![5, 9, 17] }, Tokens { ids: vec![30, 4] }];
@@ -120,6 +136,7 @@ fn samples_and_states() -> Vec<InferenceTask> {
 async fn a_worker_replaces_a_hung_one_and_then_trains_at_the_same_address() {
     let (scene, tasks) = (scene(), samples_and_states());
     let mut run = RunFile::default();
+    run.run.dir = scene.path("runs/run");
     run.model.source = scene.path("model").display().to_string();
     (run.cluster.bind, run.cluster.heartbeat_ms, run.cluster.progress_ms) = ("127.0.0.1:0".into(), 50, 1000);
     let (model, adapter) =

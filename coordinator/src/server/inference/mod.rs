@@ -3,6 +3,7 @@
 //! These workers share no state, so they need no membership: each [`session`] takes one task at a time from the
 //! [`queue`], and puts it back if its worker is lost. The port has the same rules as that of a run.
 
+mod claim;
 mod queue;
 mod saved;
 mod service;
@@ -27,6 +28,7 @@ use ballast_proto::{
     },
 };
 use ballast_runfile::RunFile;
+use claim::Claim;
 use queue::Queue;
 use service::Service;
 use std::{
@@ -130,19 +132,22 @@ pub struct TaskServer {
     notices: broadcast::Receiver<RunEvent>,
     shutdown: CancellationToken,
     server: JoinHandle<Result<(), tonic::transport::Error>>,
+    _claim: Option<Claim>,
 }
 
 impl TaskServer {
     /// Listens on `cluster.bind`.
     ///
     /// # Errors
-    /// When it cannot or must not listen there, or a file of `[security]` cannot be used.
+    /// When it cannot or must not listen there, a file of `[security]` cannot be used, or the run directory is in use.
     pub async fn start(settings: Settings) -> Result<Self, Failure> {
         let RunFile { cluster, security: files, .. } = &settings.run;
         let (security, limits) = (Security::load(files)?, Limits::of(cluster.workers));
         let listener = listen::listen(cluster, files).await?;
         let unknown = |e| Failure::new(ErrorCode::BindFailed, format!("the address that was bound: {e}"));
         let address = listener.local_addr().map_err(unknown)?;
+        let url = listen::url(address, security.tls.is_some());
+        let claim = settings.before_training.then(|| Claim::take(&settings.run.run.dir, &url)).transpose()?;
         let ((results_in, results), (notices_in, notices)) =
             (mpsc::channel(RESULTS), broadcast::channel(super::EVENTS));
         let shared = Arc::new(Shared {
@@ -170,7 +175,7 @@ impl TaskServer {
                 shutdown.clone().cancelled_owned(),
             );
         tokio::spawn(shutdown.clone().run_until_cancelled_owned(Arc::clone(&shared).watch_idleness()));
-        Ok(Self { address, shared, results, notices, shutdown, server: tokio::spawn(served) })
+        Ok(Self { address, shared, results, notices, shutdown, server: tokio::spawn(served), _claim: claim })
     }
 
     /// The address for workers.
@@ -198,11 +203,19 @@ impl TaskServer {
     }
 
     /// Closes the port. The workers end, or with `await_successor` they join again at the same address.
-    pub async fn close(self, await_successor: bool) {
+    pub async fn close(mut self, await_successor: bool) {
         let (reason, exit_code) = ("all tasks are computed".into(), exit::DONE.into());
         self.shared.goodbye.send_replace(Some(Goodbye { reason, exit_code, await_successor, ..Goodbye::default() }));
+        self.stop().await;
+    }
+
+    /// Closes the port after the calls that are under way. Workers without a goodbye try to join again.
+    pub async fn stop(&mut self) {
+        if self.shutdown.is_cancelled() {
+            return;
+        }
         self.shutdown.cancel();
         // A worker that does not read its last message notices that the connection is closed.
-        let _ = timeout(LAST_MESSAGES, self.server).await;
+        let _ = timeout(LAST_MESSAGES, &mut self.server).await;
     }
 }
