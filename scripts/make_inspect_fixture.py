@@ -55,7 +55,8 @@ def by_kind(values: torch.Tensor) -> dict:
 
 def write_adapter(weights: dict[str, torch.Tensor]) -> dict[str, torch.Tensor]:
     """Returns the update of each weight."""
-    tensors, updates = {}, {}
+    tensors: dict[str, torch.Tensor] = {}
+    updates = {}
     for name, weight in weights.items():
         # With this sign, refusals become less likely.
         a, b = 0.1 * torch.randn(RANK, weight.shape[1]), -0.1 * torch.randn(len(weight), RANK)
