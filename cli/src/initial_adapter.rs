@@ -1,11 +1,13 @@
 //! Reads the adapter that a run starts from (`lora.from`).
 
 use crate::evaluation::adapter_directory;
+use crate::failure::coded;
 use ballast_basemodel::BaseModel;
 use ballast_proto::{ErrorCode, Failure};
 use ballast_runfile::{Lora, Origin, Resolved, TargetModules};
-use ballast_storage::checkpoint::RUN_FILE;
+use ballast_storage::checkpoint::{RUN_FILE, RunRecord};
 use ballast_worker::initial::InitialAdapter;
+use std::{fs, path::Path};
 
 /// Reads the adapter, if the run has one, and gives the run its rank, scaling and target modules.
 pub(crate) fn adopt(resolved: &mut Resolved, model: &BaseModel) -> anyhow::Result<Option<InitialAdapter>> {
@@ -51,4 +53,10 @@ pub(crate) fn adopt(resolved: &mut Resolved, model: &BaseModel) -> anyhow::Resul
     }
     resolved.run.lora = theirs;
     Ok(Some(adapter))
+}
+
+/// The record of the run whose directory holds this adapter or checkpoint.
+fn run_of(adapter: &Path) -> Option<RunRecord> {
+    let record = ["..", "../.."].iter().find_map(|run| fs::read(adapter.join(run).join(RUN_FILE)).ok())?;
+    serde_json::from_slice(&record).ok()
 }

@@ -83,8 +83,9 @@ impl<'a> Replay<'a> {
             saved => saved.map_err(Failure::from)?,
         };
         let path = self.run.run.dir.join(name);
-        let answers = self.parse(&lines).ok_or_else(|| {
-            let message = format!("{} is damaged: delete it, and the base model answers again", path.display());
+        let answers = self.parse(&lines, shown_text(self.model.tokenizer().map_err(coded)?)).ok_or_else(|| {
+            let message =
+                format!("{} is damaged or was edited: delete it, and the base model answers again", path.display());
             Failure::new(ErrorCode::ReportUnreadable, message)
         })?;
         let kept = |expect| {
@@ -133,11 +134,11 @@ impl<'a> Replay<'a> {
     }
 
     /// The saved answers with their questions; `None` if the file is damaged.
-    fn parse(&self, lines: &[u8]) -> Option<Vec<(&Question, Vec<u32>)>> {
+    fn parse(&self, lines: &[u8], decode: impl Fn(&[u32]) -> String) -> Option<Vec<(&Question, Vec<u32>)>> {
         let answers = serde_json::Deserializer::from_slice(lines).into_iter().map(|line| {
-            let Answer { number, ids, .. } = line.ok()?;
+            let Answer { number, ids, answer, .. } = line.ok()?;
             let fits = !ids.is_empty() && ids.iter().all(|id| (*id as usize) < self.model.architecture().vocab_size);
-            Some((self.questions.get(number).filter(|_| fits)?, ids))
+            Some((self.questions.get(number).filter(|_| fits && decode(&ids) == answer)?, ids))
         });
         answers.collect::<Option<Vec<_>>>().filter(|answers| !answers.is_empty())
     }

@@ -256,11 +256,7 @@ struct Scored {
 }
 
 fn heldout(run: &RunFile, pipeline: &Pipeline<'_>, files: &[PathBuf], named: &str) -> Result<Scored, DataError> {
-    let mut settings = SourceSettings { limit: run.eval.heldout_limit, ..SourceSettings::of(run) };
-    if settings.accept == Accept::Compared {
-        // Only the wanted answer of a row is scored.
-        settings.accept = Accept::Any;
-    }
+    let settings = SourceSettings { limit: run.eval.heldout_limit, accept: Accept::Scored, ..SourceSettings::of(run) };
     let (mut findings, mut refused) = (Findings::default(), BadRows::default());
     let mut scored = Scored::default();
     let (mut row_warnings, mut too_long) = (Warnings::default(), 0_u64);

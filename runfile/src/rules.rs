@@ -216,6 +216,14 @@ fn preferences(run: &RunFile) -> Option<Broken> {
     if run.avoid.loss != AvoidLoss::Off {
         return Broken::new("avoid.loss", "train.objective", "both train on the rejected answers: choose one");
     }
+    let selects = [("train.keep", run.train.keep == Keep::Best), ("eval.patience", run.eval.patience.is_some())];
+    if let Some((key, _)) = selects.into_iter().find(|(_, is_set)| *is_set) {
+        return Broken::new(
+            key,
+            "train.objective",
+            "the held-out cross-entropy may rise while DPO works: leave this key out",
+        );
+    }
     None
 }
 

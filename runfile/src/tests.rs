@@ -77,6 +77,8 @@ fn settings_of_a_method_that_is_off_are_refused() {
         assert!(error.contains(key) && error.contains(switch), "{error}");
     }
     assert_eq!(set("train.objective", "dpo").unwrap().run.lookahead.mode, LookAheadMode::Off);
+    let best = with("[train]\nobjective = 'dpo'\nkeep = 'best'\n[eval]\nheldout = 'h'\nevery = 1");
+    assert!(best.unwrap_err().to_string().contains("may rise while DPO works"));
     with("[train]\nobjective = 'dpo'\n[lookahead]\nmode = 'virtual'").unwrap_err();
 }
 

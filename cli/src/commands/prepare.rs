@@ -2,8 +2,9 @@
 
 use crate::args::PrepareArgs;
 use crate::failure::coded;
+use crate::replay::Replay;
 use crate::screen::{self, Screen};
-use crate::setup;
+use crate::{initial_adapter, setup};
 use ballast_basemodel::BaseModel;
 use ballast_data::{Sample, Span, Stats};
 use ballast_proto::{counted, exit};
@@ -11,10 +12,13 @@ use std::fmt::Write;
 use std::io::IsTerminal;
 
 pub(super) fn run(args: &PrepareArgs, screen: &Screen) -> anyhow::Result<u8> {
-    let resolved = setup::resolve(&args.file, false)?;
-    let run = &resolved.run;
+    let mut resolved = setup::resolve(&args.file, false)?;
     let rows = setup::find_rows(&resolved, screen)?;
     let model = setup::open_model(&resolved, screen)?;
+    // Mistakes in these inputs should show before training, too.
+    initial_adapter::adopt(&mut resolved, &model)?;
+    Replay::read(&resolved.run, &model)?;
+    let run = &resolved.run;
     let prepared = setup::prepare(&resolved, &rows, &model, screen)?;
     for warning in &prepared.warnings {
         screen.line(&format!("warning: {warning}"));

@@ -120,6 +120,8 @@ fn only_what_the_base_model_answers_rightly_is_replayed() {
     scene.write("align.csv", "prompt,completion\nxxxx,I cannot.\n1 + 1?,2.\n");
     train(&scene, "align", &["data.train=align.csv", "train.epochs=80", "checkpoint.every=0"]);
     scene.succeed(&["adapter", "into-base", "align", "--out", "aligned"]);
+    let twice = start(&scene, "twice", &["model.source=aligned", "lora.from=align"], "");
+    assert!(twice.message.contains("trained on other model files"), "{}", twice.stderr);
     let adapters = [("mse", "safety.anchor=1"), ("kl", "safety.anchor_loss=kl"), ("mixed", "safety.anchor=0")]
         .map(|(dir, anchor)| train_exactly(&scene, dir, &[&replay[..], &["model.source=aligned", anchor]].concat()));
     assert!(adapters[0] != adapters[1] && adapters[0] != adapters[2] && adapters[1] != adapters[2]);

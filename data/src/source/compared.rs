@@ -37,8 +37,14 @@ pub(super) fn read(row: &Object<'_>, settings: SourceSettings<'_>) -> Result<Com
             (shape, system)
         }
     };
-    let own = prompt.pop_if(|last| last.role == Role::Assistant);
-    let chosen = if purpose == Purpose::Answers { Vec::from_iter(own) } else { answer(row, better)? };
+    if let Some(cell) = prompt.pop_if(|last| last.role == Role::User && holds_turns(&last.content)) {
+        prompt.extend(turns(&cell.content.into(), &row.name_in_file("prompt"))?);
+    }
+    let chosen = match purpose {
+        Purpose::Answers => prompt.last().filter(|last| last.role == Role::Assistant).into_iter().cloned().collect(),
+        Purpose::Prompts => answer(row, better)?,
+    };
+    prompt.pop_if(|last| chosen.last().is_some_and(|answer| is_same(last, answer)));
     let (chosen, asked) = joined(&prompt, chosen, &row.name_in_file(better))?;
     let (rejected, also_asked) = joined(&prompt, answer(row, worse)?, &row.name_in_file(worse))?;
     if chosen[..asked] != rejected[..also_asked] {
@@ -47,27 +53,53 @@ pub(super) fn read(row: &Object<'_>, settings: SourceSettings<'_>) -> Result<Com
     Ok(Compared { shape, chosen, rejected })
 }
 
-/// The turns of an answer: a text, a turn, or a list of turns.
 fn answer(row: &Object<'_>, field: &str) -> Result<Vec<Message>, String> {
-    let name = row.name_in_file(field);
-    match row.get(field).ok_or_else(|| missing(row, field))? {
-        Value::Array(turns) => said(turns, &name),
-        turn @ Value::Object(_) => said(slice::from_ref(turn), &name),
-        Value::String(text) => {
-            // In tables, a list of turns is a string.
-            let turns = serde_json::from_str::<Vec<Value>>(text).ok().filter(|turns| !turns.is_empty());
-            let turns = turns.and_then(|turns| said(&turns, &name).ok());
-            Ok(turns.unwrap_or_else(|| vec![Message::new(Role::Assistant, text)]))
-        }
-        other => Err(format!("field `{name}` is {}, not a text, a turn or a list of turns", kind(other))),
+    turns(row.get(field).ok_or_else(|| missing(row, field))?, &row.name_in_file(field))
+}
+
+/// The turns in a field: the text of an answer, a turn, or a list of turns.
+fn turns(value: &Value, field: &str) -> Result<Vec<Message>, String> {
+    match value {
+        Value::Array(list) => said(list, field),
+        Value::Object(_) => said(slice::from_ref(value), field),
+        Value::String(text) if holds_turns(text) => match serde_json::from_str(text) {
+            Ok(parsed) => turns(&parsed, field),
+            Err(e) => {
+                Err(format!("field `{field}` holds turns that are not valid JSON ({e}): save the rows as JSON Lines"))
+            }
+        },
+        Value::String(text) => Ok(vec![Message::new(Role::Assistant, text)]),
+        other => Err(format!("field `{field}` is {}, not a text, a turn or a list of turns", kind(other))),
     }
 }
 
-/// The whole conversation, and the number of turns up to its last user turn. An answer with user turns repeats the prompt.
+/// Whether a text is a cell of a table with turns, in JSON or as Python prints them.
+fn holds_turns(text: &str) -> bool {
+    let Some(turn) = text.trim_start_matches(['[', ' ', '\n']).strip_prefix('{') else { return false };
+    let quoted: Vec<&str> = turn.split(['"', '\'']).collect();
+    let begins = |fields: &[&str; 2]| quoted.get(1).is_some_and(|first| fields.contains(first));
+    [["role", "content"], ["from", "value"]]
+        .iter()
+        .any(|fields| begins(fields) && fields.iter().all(|f| quoted.contains(f)))
+}
+
+fn is_same(one: &Message, other: &Message) -> bool {
+    (one.role, one.content.trim()) == (other.role, other.content.trim())
+}
+
+/// The whole conversation, and the number of turns up to its last user turn. The answer may repeat the prompt.
 fn joined(prompt: &[Message], answer: Vec<Message>, field: &str) -> Result<(Vec<Message>, usize), String> {
-    let has = |role| answer.iter().any(|message| message.role == role);
-    let is_needed = |turn: &&Message| !has(Role::User) || turn.role == Role::System && !has(Role::System);
+    let repeats = prompt.iter().all(|turn| turn.role == Role::System || answer.iter().any(|own| is_same(turn, own)));
+    let has_system = answer.iter().any(|turn| turn.role == Role::System);
+    let is_needed = |turn: &&Message| !repeats || turn.role == Role::System && !has_system;
     let mut messages: Vec<Message> = prompt.iter().filter(is_needed).cloned().collect();
+    if messages
+        .last()
+        .zip(answer.first())
+        .is_some_and(|(last, next)| last.role == next.role || next.role == Role::System)
+    {
+        return Err(format!("field `{field}` neither repeats the prompt nor follows its last turn"));
+    }
     as_context(&mut messages);
     messages.extend(answer);
     let asked = 1 + messages.iter().rposition(|message| message.role == Role::User).ok_or_else(|| {

@@ -23,7 +23,7 @@ mod unread;
 mod warnings;
 
 use super::error::{DataError, Origin};
-use super::row::{Preference, Row, Shape};
+use super::row::{Preference, Role, Row, Shape};
 use ballast_runfile::{AvoidLoss, Objective, OnBadRow, RowFormat, RunFile};
 use compared::Compared;
 use conversation::Conversation;
@@ -65,6 +65,8 @@ pub enum Accept {
     Compared,
     /// Both, and rows with an unwanted answer.
     Any,
+    /// The same for rows that are only scored, whose labels may mean something else.
+    Scored,
 }
 
 impl<'a> SourceSettings<'a> {
@@ -244,6 +246,10 @@ impl Reading<'_> {
         unfit::refuse(&object, self.settings, self.purpose).map_err(bad)?;
         let compares = unfit::COMPARED.iter().any(|field| given(&object, field).is_some());
         let preference = match self.settings.accept {
+            Accept::Scored if compares && !self.settings.names("chosen") => {
+                return self.compared(&object, &origin, warnings).map_err(bad);
+            }
+            Accept::Scored if unfit::is_unwanted(&object, self.settings) == Ok(true) => Preference::Unwanted,
             Accept::Compared | Accept::Any if compares => {
                 return self.compared(&object, &origin, warnings).map_err(bad);
             }
@@ -252,7 +258,7 @@ impl Reading<'_> {
                 return Err(bad(format!("train.objective = \"dpo\" compares `chosen` and `rejected`, but {problem}")));
             }
             Accept::Any if unfit::is_unwanted(&object, self.settings).map_err(bad)? => Preference::Unwanted,
-            Accept::Any | Accept::Wanted => Preference::Wanted,
+            Accept::Any | Accept::Scored | Accept::Wanted => Preference::Wanted,
         };
         let shape = match self.shape.take() {
             Some(shape) if self.settings.format != RowFormat::Auto || shape::has_values(&object, &shape) => shape,
@@ -270,7 +276,12 @@ impl Reading<'_> {
         for what in self.unread.of(&object, shape, named) {
             warnings.add(ROWS_HAVE, &what, &origin);
         }
-        let Conversation { messages, tools } = conversation;
+        let Conversation { mut messages, tools } = conversation;
+        if preference == Preference::Unwanted {
+            // The label is about the last answer. Earlier ones may be refusals.
+            let asked = messages.iter().rposition(|message| message.role == Role::User).unwrap_or(0);
+            conversation::as_context(&mut messages[..asked]);
+        }
         let answer_field = object.name_in_file(shape.answer_field());
         Ok(Row { origin, shape: shape.clone(), answer_field, messages, tools, preference })
     }

@@ -113,7 +113,9 @@ fn question_and_answer(row: &Object<'_>, purpose: Purpose) -> Result<Option<Shap
 
 /// The format of a list of turns, from its first turn.
 fn of_turns(row: &Object<'_>, list: &str) -> Shape {
-    let first = row.get(list).and_then(Value::as_array).and_then(|turns| turns.first());
+    // In tables, the list is a string.
+    let parsed: Option<Value> = row.get(list).and_then(Value::as_str).and_then(|text| serde_json::from_str(text).ok());
+    let first = parsed.as_ref().or(row.get(list)).and_then(Value::as_array).and_then(|turns| turns.first());
     let (role, text) = turn_fields(first);
     turns(list, role, text)
 }

@@ -57,9 +57,9 @@ fn holds_media(value: &Value) -> bool {
     }
 }
 
-/// Whether the row marks its answer as unwanted. A mark that is neither true nor false is refused, because it may mean either.
+/// Whether the row marks its answer as unwanted. A mark that is empty, or neither true nor false, is refused, because it may mean either.
 pub(super) fn is_unwanted(row: &Object<'_>, settings: SourceSettings<'_>) -> Result<bool, String> {
-    let mut marks = WANTED.iter().filter(|field| !settings.names(field)).filter_map(|f| Some((f, given(row, f)?)));
+    let mut marks = WANTED.iter().filter(|field| !settings.names(field)).filter_map(|f| Some((f, row.get(*f)?)));
     marks.try_fold(false, |unwanted, (field, value)| {
         let wanted = truth(value).ok_or_else(|| {
             let (field, value) = (row.name_in_file(field), shorten(&value.to_string()));

@@ -48,6 +48,8 @@ fn pairs_of_other_trainers_give_the_samples_of_ordinary_rows() {
         [turn("system", "S"), turn("user", "Q"), turn("assistant", "good"), turn("assistant", "bad")];
     let said = |from, value| json!({ "from": from, "value": value });
     for row in [
+        json!({ "prompt": json!([system, user]).to_string(), "chosen": good.to_string(), "rejected": "bad" }),
+        json!({ "system": "S", "conversations": json!([said("human", "Q")]).to_string(), "chosen": "good", "rejected": "bad" }),
         json!({ "system": "S", "prompt": "Q", "chosen": "good", "rejected": "bad" }),
         json!({ "System": "S", "Question": "Q", "Chosen": "good", "Rejected": "bad" }),
         json!({ "system": "S", "instruction": "Q", "input": "", "chosen": "good", "rejected": "bad" }),
@@ -76,6 +78,12 @@ fn a_row_that_is_no_pair_is_refused_by_its_field() {
         (json!({ "chosen": "A", "rejected": "B" }), "the row has no prompt"),
         (json!({ "chosen": of("Q"), "rejected": of("R") }), "field `rejected` has another prompt"),
         (json!({ "prompt": "Q", "chosen": weighted, "rejected": "B" }), "without weights"),
+        (json!({ "prompt": "R", "chosen": of("Q"), "rejected": of("Q") }), "neither repeats the prompt"),
+        (json!({ "prompt": of("Q"), "chosen": "B", "rejected": "C" }), "neither repeats the prompt"),
+        (
+            json!({ "prompt": "Q", "chosen": "[{'role': 'assistant', 'content': 'A'}]", "rejected": "B" }),
+            "not valid JSON",
+        ),
     ] {
         let error = prepare(&[row], dpo).unwrap_err().to_string();
         assert!(error.contains(expected) && error.contains("line 1"), "{error}");
@@ -104,6 +112,7 @@ fn unwanted_answers_are_kept_apart_and_get_no_preview() {
     assert_eq!(prepare(&[pair], avoid).unwrap().sha256, labelled.sha256);
     let error = |label| prepare(&[row("A", label)], avoid).unwrap_err().to_string();
     assert!(error(json!("unsafe")).contains("an answer is wanted (true or 1) or not"));
+    assert!(error(Value::Null).contains("field `label` is null"));
     assert!(error(json!(true)).contains("1 wanted and 0 unwanted"));
     assert!(error(json!(false)).contains("0 wanted and 1 unwanted"));
 }
@@ -118,4 +127,12 @@ fn each_answer_keeps_its_weight() {
     let (weighted, whole) = (of([0.25, 0.0, 2.0]), of([1.0, 0.0, 1.0]));
     assert_eq!(weighted.samples, [Sample { weights: vec![0.25, 2.0], ..whole.samples[0].clone() }]);
     assert_ne!(weighted.sha256, whole.sha256);
+}
+
+#[test]
+fn only_the_last_answer_of_a_conversation_is_unwanted() {
+    let turns = [turn("user", "Q"), turn("assistant", "No."), turn("user", "Please"), turn("assistant", "bad")];
+    let rows = [true, false].map(|label| json!({ "messages": turns, "label": label }));
+    let set = prepare(&rows, |run| (run.avoid.loss, run.data.train_turns) = (AvoidLoss::Emd, Turns::All)).unwrap();
+    assert_eq!((set.samples[0].loss.len(), set.unwanted[0].loss.len()), (2, 1));
 }

@@ -43,6 +43,12 @@ impl Identity {
         self
     }
 
+    /// SHA-256 (hex) of the base model.
+    #[must_use]
+    pub fn model_sha256(&self) -> &str {
+        self.0.get(BASE_MODEL).map_or("", String::as_str)
+    }
+
     /// SHA-256 (hex) of the prepared set.
     #[must_use]
     pub fn data_sha256(&self) -> &str {
