@@ -91,7 +91,12 @@ demo:
 # The CUDA path is executed in every test run, on the software device. Where its compiler cannot be had, the tests fail unless
 # BALLAST_TEST_CUDA=skip says that this is known.
 SLOW_TESTS := --test chaos --test network --test night --test scale --test slow
-SLOW_CUDA := a_rank_that_dies a_slow_rank tcp_and_activation_checkpointing as_in_f64::mistral_window as_in_f64::qwen2 distances_of_a_later_chunk
+DEVICE_TESTS := --test cuda --test cuda_bits --test cuda_device --test cuda_nccl --test cuda_nccl_faults
+# Operations at large shapes (cuda_device checks all of them at small ones), most model families, and most whole runs.
+SLOW_CUDA := $(foreach family,linear attention decoding head distances,f32::$(family) bf16::$(family)) \
+	a_second_chunk_of_logits distances_of_a_later_chunk \
+	as_in_f64::llama as_in_f64::mistral as_in_f64::qwen as_in_f64::gemma \
+	a_rank_that_dies a_slow_rank tcp_and_activation_checkpointing bf16_is_no_further
 test-all: test test-slow
 ifeq ($(BALLAST_TEST_CUDA),skip)
 WITHOUT_CUDA := $(CARGO) test --locked --workspace --features ballast-cli/fault-points
@@ -114,7 +119,7 @@ test-slow: cuda softgpu
 	$(CUDA_TEST) --no-run --test cli
 	$(CUDA_TEST) $(NO_DEVICE) $(SLOW_TESTS)
 	$(CUDA_TEST) --doc
-	$(CUDA_TEST) $(ON_DEVICE) --test cuda --test cuda_cluster --test training -- $(SLOW_CUDA)
+	$(CUDA_TEST) $(ON_DEVICE) $(DEVICE_TESTS) --test cuda_cluster --test training -- $(SLOW_CUDA)
 	$(CARGO) build --locked $(CUDA_FEATURES) --example traffic
 	$(TRAFFIC) --small > $(TARGET_DIR)/traffic-small.jsonl
 	$(CARGO) test --locked --workspace --no-run --test cli
@@ -148,7 +153,7 @@ test-cuda: cuda $(if $(SOFTGPU_LIB),,softgpu)
 	python3 -m unittest discover --quiet bench/gpu/tests
 	$(CUDA_TEST) $(NO_DEVICE) --lib cuda::
 	$(CUDA_TEST) $(NO_DEVICE) --test cuda_libraries
-	$(CUDA_TEST) $(ON_DEVICE) --test cuda --test cuda_bits --test cuda_device --test cuda_nccl --test cuda_nccl_faults -- $(LEFT_OUT)
+	$(CUDA_TEST) $(ON_DEVICE) $(DEVICE_TESTS) -- $(LEFT_OUT)
 	$(CUDA_TEST) $(ON_DEVICE) --test training -- whole_model:: cuda_memory:: $(LEFT_OUT)
 	@# Builds `ballast` too, which cuda_cluster starts.
 	$(CUDA_TEST) --no-run --test cli

@@ -20,6 +20,15 @@ pub(crate) fn adopt(resolved: &mut Resolved, model: &BaseModel) -> anyhow::Resul
         // Its newest checkpoint would be another one when this run is resumed.
         return Err(unusable(format!("{} is not complete: finish it, or name a checkpoint", from.display())).into());
     }
+    if let Some(run) = run_of(&directory)
+        && run.identity.model_sha256() != model.sha256().map_err(coded)?
+    {
+        let source = &run.settings["model"]["source"];
+        return Err(unusable(format!(
+            "it was trained on other model files, {source}: name these in model.source; if both are the same model, copy the \
+             adapter out of its run directory"
+        )).into());
+    }
     let adapter =
         InitialAdapter::read(&directory, model.architecture()).map_err(|failure| unusable(failure.message))?;
     let lora = &resolved.run.lora;

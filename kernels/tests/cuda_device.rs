@@ -24,10 +24,13 @@ fn digest<'a>(comparisons: impl Iterator<Item = &'a Comparison>) -> u64 {
     bytes.fold(0xcbf2_9ce4_8422_2325, |hash, byte| (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3))
 }
 
-/// Checks families in both storage types and prints the digest of their results.
-fn check(wanted: impl Fn(&str) -> bool) {
+const F32: (Storage, Precision) = (Storage::F32, Precision::F32);
+const BF16: (Storage, Precision) = (Storage::Bf16, Precision::Bf16);
+
+/// Checks families in these storage types and prints the digest of their results.
+fn check(types: &[(Storage, Precision)], wanted: impl Fn(&str) -> bool) {
     let mut all = Vec::new();
-    for (storage, precision) in [(Storage::F32, Precision::F32), (Storage::Bf16, Precision::Bf16)] {
+    for &(storage, precision) in types {
         let backend = CudaBackend::new(0, storage).unwrap();
         for (_, family) in short_families::<CudaBackend>().iter().filter(|(name, _)| wanted(name)) {
             let comparisons = family(&backend);
@@ -40,14 +43,20 @@ fn check(wanted: impl Fn(&str) -> bool) {
 
 #[test]
 #[ignore = "run by the others, in processes of their own"]
-fn all_families() {
-    check(|_| true);
+fn all_families_in_f32() {
+    check(&[F32], |_| true);
+}
+
+#[test]
+#[ignore = "run by the others, in processes of their own"]
+fn all_families_in_bf16() {
+    check(&[BF16], |_| true);
 }
 
 #[test]
 #[ignore = "run by the others, in processes of their own"]
 fn quick_families() {
-    check(|name| QUICK.contains(&name));
+    check(&[F32, BF16], |name| QUICK.contains(&name));
 }
 
 #[test]
@@ -61,7 +70,7 @@ fn refused_for_its_driver() {
     assert_eq!((probe.driver, probe.devices.len(), probe.missing), (Some((12, 8)), 1, vec![Library::Driver]));
 }
 
-/// Runs one of the two families above with these settings of the device, and returns its digest.
+/// Runs one of the sets of families above with these settings of the device, and returns its digest.
 fn run(test: &str, scheduler: &str, seed: u64, perturb: bool) -> String {
     let settings = format!("SOFTGPU_SCHED={scheduler} SOFTGPU_SEED={seed} SOFTGPU_PERTURB={}", u8::from(perturb));
     let said = pass(test, &settings);
@@ -98,7 +107,10 @@ fn perturbed_results_stay_within_their_bounds() {
     }
     let seed = std::env::var("BALLAST_TEST_SEED").map_or(1, |seed| seed.parse().expect("a number"));
     writeln!(std::io::stderr(), "perturbed with BALLAST_TEST_SEED={seed}").unwrap();
-    run("all_families", "lazy", seed, true);
+    std::thread::scope(|scope| {
+        scope.spawn(|| run("all_families_in_f32", "lazy", seed, true));
+        run("all_families_in_bf16", "lazy", seed, true);
+    });
     let (plain, moved) = (run("quick_families", "lazy", seed, false), run("quick_families", "lazy", seed, true));
     assert_ne!(plain, moved, "the device perturbs nothing");
 }

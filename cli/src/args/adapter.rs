@@ -16,7 +16,7 @@ pub(crate) enum AdapterCommand {
     /// Subtract an adapter from another one of the same base model.
     Subtract(SubtractArgs),
     /// Evaluate an adapter at several strengths, and recommend one.
-    Sweep(SweepArgs),
+    Sweep(Box<SweepArgs>),
     /// Merge an adapter into its base model, and write the whole model for transformers.
     IntoBase(IntoBaseArgs),
     /// Write an adapter, or the whole model with it, as a GGUF file for llama.cpp.

@@ -83,6 +83,7 @@ pub(super) fn communicator(generation: Generation) -> CommunicatorId {
 
 pub(super) fn report(generation: Generation, step: u64, state: u8) -> StepReport {
     StepReport {
+        streams: Vec::new(),
         generation: Some(generation),
         step,
         state_sha256: vec![state; 32].into(),

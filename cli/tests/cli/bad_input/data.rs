@@ -89,10 +89,10 @@ pub(crate) fn cases() -> Vec<Case> {
         case("a row with a picture", "B2002", PREPARE, |s| {
             s.row("{\"prompt\": \"p\", \"completion\": \"c\", \"images\": [\"a.png\"]}");
         }),
-        case("an answer that is half learned", "B2002", PREPARE, |s| {
+        case("an answer with a negative weight", "B2002", PREPARE, |s| {
             messages(
                 s,
-                "[{\"role\": \"user\", \"content\": \"x\"}, {\"role\": \"assistant\", \"content\": \"y\", \"weight\": 0.5}]",
+                "[{\"role\": \"user\", \"content\": \"x\"}, {\"role\": \"assistant\", \"content\": \"y\", \"weight\": -0.5}]",
             );
         }),
         case("a call of a tool that is not JSON", "B2002", PREPARE, |s| {

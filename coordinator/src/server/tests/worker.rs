@@ -168,6 +168,7 @@ impl FakeWorker {
     pub(crate) fn report_of(shard: &StepShard) -> StepReport {
         let sequences = shard.micro_batches.iter().flat_map(|m| &m.sequences);
         StepReport {
+            streams: Vec::new(),
             generation: shard.generation,
             step: shard.step,
             state_sha256: state(shard.step),
