@@ -248,7 +248,7 @@ mod tests {
         let sealed = |body: &[u8]| [body, Sha256::digest(body).as_slice()].concat();
         assert_eq!(decode(&sealed(b"NOT A SET")).unwrap_err(), "it is no prepared set");
         let newer = [MAGIC.as_slice(), &9_u32.to_le_bytes()].concat();
-        assert_eq!(decode(&sealed(&newer)).unwrap_err(), "it has format version 9, not 2");
+        assert_eq!(decode(&sealed(&newer)).unwrap_err(), "it has format version 9, not 3");
         let mut longer = encode(&stored(&[5], "", Vec::new())).unwrap();
         longer.truncate(longer.len() - CHECKSUM);
         longer.push(0);

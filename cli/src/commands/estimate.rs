@@ -41,9 +41,12 @@ pub(super) fn run(args: &EstimateArgs, screen: &Screen) -> anyhow::Result<u8> {
     } else {
         let slow = device != Device::Cpu && is_slow_on_cuda(&spec);
         let advice = if slow { format!("\nfaster there: {FAST_ON_CUDA}\n") } else { String::new() };
-        describe(&estimate, device, spec.workers) + &advice + &recipe(&resolved.run, spec.total_steps)
+        describe(&estimate, device, spec.workers) + &advice
     };
     screen::print(&text)?;
+    if !args.json {
+        screen.note(&recipe(&resolved.run, spec.total_steps));
+    }
     Ok(exit::DONE)
 }
 
@@ -51,11 +54,10 @@ pub(super) fn run(args: &EstimateArgs, screen: &Screen) -> anyhow::Result<u8> {
 fn recipe(run: &RunFile, steps: u64) -> String {
     let Train { learning_rate, global_batch, .. } = run.train;
     let (steps, samples) = (counted(steps, "step"), counted(global_batch, "sample"));
-    let watch =
-        if run.safety.prompts.is_some() { "" } else { "nothing measures them in this run: set safety.prompts\n" };
+    let watch = if run.safety.prompts.is_some() { "" } else { "; set safety.prompts to measure them" };
     format!(
-        "\nrecipe: {steps} of {samples} at a learning rate of up to {learning_rate:e}\n\
-         a lower learning rate, a larger batch and fewer steps tend to keep more refusals\n{watch}"
+        "recipe: {steps} of {samples} at a learning rate of up to {learning_rate:e}; \
+         a lower learning rate, a larger batch and fewer steps tend to keep more refusals{watch}"
     )
 }
 
