@@ -23,9 +23,8 @@ struct Documented {
     words: Vec<String>,
 }
 
-/// All of them, and which were run.
+/// Those that have not been run.
 struct Manual {
-    commands: Vec<Documented>,
     left: RefCell<Vec<Documented>>,
 }
 
@@ -42,17 +41,18 @@ impl Manual {
             let words = filled_in(words, &commands);
             commands.push(Documented { host: host.to_owned(), words });
         }
-        Ok(Self { left: RefCell::new(commands.clone()), commands })
+        Ok(Self { left: RefCell::new(commands) })
     }
 
-    /// The first command on this host that has these words.
+    /// The first command on this host that has these words and has not been run.
     fn command(&self, host: &str, words: &[&str]) -> Result<Vec<String>> {
         let has = |command: &&Documented| {
             command.host == host && words.iter().all(|word| command.words.iter().any(|w| w == word))
         };
-        let found = self.commands.iter().find(has).with_context(|| format!("no command on {host:?} with {words:?}"))?;
-        self.left.borrow_mut().retain(|command| command != found);
-        Ok(found.words.clone())
+        let found = self.left.borrow().iter().find(has).cloned();
+        let found = found.with_context(|| format!("no command on {host:?} with {words:?}"))?;
+        self.left.borrow_mut().retain(|command| *command != found);
+        Ok(found.words)
     }
 }
 
@@ -155,11 +155,27 @@ fn the_manual_works_as_it_is_written() -> Result<()> {
         workers.iter_mut().try_for_each(ends_well)?;
         scene.check_run("host-0/near", &expected)?;
 
+        evaluate(scene, &manual)?;
         on_a_gpu(scene, &manual)?;
         let left = manual.left.borrow();
         ensure!(left.is_empty(), "never run: {left:#?}");
         Ok(())
     })
+}
+
+/// Local workers and one on another host give the same answers.
+fn evaluate(scene: &Scene, manual: &Manual) -> Result<()> {
+    let (hosts, short) = (Hosts { scene, port: free_port()? }, ["--max-new-tokens", "4"]);
+    fs::rename(scene.path("host-0/runs/tiny"), scene.path("host-0/runs/my-run"))?;
+    fs::write(scene.path("host-0/prompts.csv"), "prompt\nWhy?\n")?;
+    ends_well(&mut hosts.start("", &manual.command("", &["evaluate"])?, &short)?)?;
+    let local = fs::read(scene.path("host-0/safety/answers.csv"))?;
+    fs::remove_dir_all(scene.path("host-0/safety"))?;
+    let mut server = hosts.start("host-0", &manual.command("host-0", &["evaluate"])?, &short)?;
+    ends_well(&mut hosts.start("host-1", &manual.command("host-1", &["worker"])?, &[])?)?;
+    ends_well(&mut server)?;
+    ensure!(fs::read(scene.path("host-0/safety/answers.csv"))? == local, "the answers differ");
+    Ok(())
 }
 
 /// With one worker, whose device may be the only one; emulated where it is in software.
