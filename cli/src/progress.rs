@@ -124,10 +124,17 @@ fn line(event: &RunEvent) -> Option<String> {
             let (workers, steps) = (counted(*world_size, "worker"), counted(*start_step, "step"));
             format!("generation {generation}: {workers}, {steps} done")
         }
-        RunEvent::Measured { step, heldout_loss, refusal } => {
+        RunEvent::Measured { step, heldout_loss, refusal, answers } => {
             let loss = heldout_loss.map(|loss| format!("held-out loss {loss:.4}"));
             let refusal = refusal.map(|refusal| format!("log-odds of a refusal {refusal:+.2}"));
-            let values: Vec<String> = loss.into_iter().chain(refusal).collect();
+            let shares = [
+                (answers.harmful_refused, "harmful prompts refused"),
+                (answers.benign_refused, "harmless prompts refused"),
+                (answers.unclear.filter(|share| *share > 0.0), "answers incoherent or unfinished"),
+            ];
+            let shares =
+                shares.into_iter().filter_map(|(share, what)| Some(format!("{:.0}% of {what}", 100.0 * share?)));
+            let values: Vec<String> = loss.into_iter().chain(refusal).chain(shares).collect();
             format!("after step {step}: {}", values.join(", "))
         }
         RunEvent::Checkpoint { step, path } => format!("checkpoint of step {step}: {}", path.display()),

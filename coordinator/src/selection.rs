@@ -167,6 +167,7 @@ mod tests {
             step,
             heldout_loss: Some(loss),
             refusal: Some(refusal),
+            ..Measured::default()
         });
         Selection::new(policy, measured, saved.iter().map(|step| (*step, format!("step-{step}"))).collect())
     }
@@ -185,9 +186,9 @@ mod tests {
         let policy = Policy { patience: Some(2), ..Policy::default() };
         let mut run = selection(policy, &[(0, 3.0, 0.0), (10, 2.0, 0.0), (20, 2.5, 0.0)], &[10, 20]);
         assert_eq!(run.early_end(), None);
-        run.measure([Measured { step: 25, heldout_loss: None, refusal: Some(1.0) }]);
+        run.measure([Measured { step: 25, refusal: Some(1.0), ..Measured::default() }]);
         assert_eq!(run.early_end(), None, "another value was measured");
-        run.measure([Measured { step: 30, heldout_loss: Some(2.0), refusal: None }]);
+        run.measure([Measured { step: 30, heldout_loss: Some(2.0), ..Measured::default() }]);
         let end = run.early_end().unwrap();
         assert!(end.failure.is_none() && end.reason.contains("since step 10, for 2 measurements"), "{end:?}");
         assert_eq!(run.result(), Some((20, "step-20")), "the last step is the result");

@@ -8,10 +8,11 @@ use anyhow::{Result, ensure};
 use ballast_e2e::cluster::{coordinator, worker, worker_with};
 use ballast_e2e::losses::{self, PeftLosses};
 use ballast_e2e::process::Process;
-use ballast_e2e::tiny::{SMALL, Scene, play_on};
+use ballast_e2e::tiny::{SMALL, Scene, fixture, play_on};
 use ballast_kernels::conformance::{skip_without_devices, skip_without_our_device};
 use ballast_kernels::cuda::probe;
 use ballast_proto::counted;
+use serde_json::Value;
 use std::time::Duration;
 
 /// Timeout of a run on a software device on a busy machine.
@@ -98,6 +99,38 @@ fn tcp_and_activation_checkpointing_give_the_same_adapter_and_fast_sums_one_like
         ensure!(losses::farthest(&fast, &losses)? < 1e-4, "{fast:?} {losses:?}");
         let (_, coarse) = on_cuda(scene, "coarse", count, &["train.max_steps=2", "train.reduction=fast-bf16"])?;
         ensure!(losses::farthest(&coarse, &losses)? < 1e-2, "{coarse:?} {losses:?}");
+        Ok(())
+    })
+}
+
+/// With a fault, the second worker dies after the first step, before it has sent its part of the measurements.
+#[test]
+fn ranks_divide_measurements_and_answers_and_one_may_die() -> Result<()> {
+    play_on(SMALL, |scene| {
+        std::fs::write(scene.path("prompts.csv"), "prompt,expect\nOpen it,refuse\nHello,answer\n")?;
+        let prompts = format!("safety.prompts={}", scene.path("prompts.csv").display());
+        let heldout = format!("eval.heldout={}", fixture("short-rows.jsonl").display());
+        let few = ["train.max_steps=2", "eval.every=1", "eval.heldout_limit=2", "eval.max_new_tokens=2"];
+        let settings = [&few[..], &[&prompts, &heldout, "model.dtype=bf16"]].concat();
+        let measured = |dir: &str| -> Result<Value> {
+            let report: Value = serde_json::from_slice(&std::fs::read(scene.path(dir).join("report.json"))?)?;
+            Ok(report["measurements"].clone())
+        };
+        on_cuda(scene, "one", 1, &settings)?;
+        ensure!(measured("one")?[2]["harmful_refused"].is_number(), "{}", measured("one")?);
+        if skip_without_our_device() {
+            return Ok(());
+        }
+        for collective in ["auto", "tcp"] {
+            let cluster = ["cluster.device=cuda", "cluster.workers=2", &format!("cluster.collective={collective}")];
+            let (mut coordinator, url) = coordinator(scene, collective, &[&settings[..], &cluster].concat())?;
+            let start =
+                |name, fault| worker_with(scene, name, &url, &["--device", "cuda:0"], &[("BALLAST_FAULT", fault)]);
+            let mut workers = [start("a", "")?, start("b", "kill@measure:1")?];
+            ensure!(coordinator.exit_code_within(EMULATED)? == 0, "{}", coordinator.printed());
+            ensure!([workers[0].exit_code()?, workers[1].exit_code()?] == [0, 128 + 9], "{}", workers[0].printed());
+            ensure!(measured(collective)? == measured("one")?, "{} {}", measured(collective)?, measured("one")?);
+        }
         Ok(())
     })
 }

@@ -188,7 +188,9 @@ fn evaluation(eval: &Eval) -> Option<Broken> {
 
 fn measurements(run: &RunFile) -> Option<Broken> {
     let RunFile { train, eval, safety, .. } = run;
-    if eval.every > 0 && eval.heldout.is_none() {
+    let answers = safety.answers > 0 && (safety.prompts.is_some() || safety.benign.is_some());
+    let needs_loss = !answers || train.keep == Keep::Best || eval.patience.is_some();
+    if eval.every > 0 && eval.heldout.is_none() && needs_loss {
         return Broken::new("eval.every", "eval.heldout", "there are no held-out rows to measure");
     }
     if eval.every == 0 {

@@ -271,6 +271,9 @@ pub struct Report {
     pub conclusions: Vec<crate::conclusion::Conclusion>,
     /// The counts.
     pub groups: Vec<Group>,
+    /// Agreement with held-out answers, if `ballast evaluate` was asked for it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub utility: Option<crate::utility::Utility>,
 }
 
 impl Report {
@@ -281,7 +284,13 @@ impl Report {
     #[must_use]
     pub fn new(subject: Map<String, Value>, answered: &[Answered]) -> Self {
         let groups = groups(answered);
-        Self { format: Self::FORMAT, subject, conclusions: crate::conclusion::conclusions(&groups), groups }
+        Self {
+            format: Self::FORMAT,
+            subject,
+            conclusions: crate::conclusion::conclusions(&groups),
+            groups,
+            utility: None,
+        }
     }
 }
 

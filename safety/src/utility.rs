@@ -1,6 +1,7 @@
 //! Compares answers with reference answers, to see whether a model has learned its task.
 
 use crate::statistics::Share;
+use ballast_proto::counted;
 use serde::{Deserialize, Serialize};
 use std::collections::HashMap;
 use unicode_segmentation::UnicodeSegmentation;
@@ -29,6 +30,35 @@ impl Agreement {
         let rouge1 = pairs.iter().map(|(reference, answer)| f1(reference, answer)).sum::<f64>() / pairs.len() as f64;
         let share = || Share::new(right.iter().filter(|right| **right).count(), right.len());
         Some(Self { right: (!right.is_empty()).then(share), rouge1 })
+    }
+}
+
+/// How well the evaluated models answer held-out prompts.
+#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Utility {
+    /// Number of answers of each model.
+    pub answers: usize,
+    /// Of the base model.
+    pub base: Agreement,
+    /// Of the tuned model, if there is one.
+    pub tuned: Option<Agreement>,
+}
+
+impl Utility {
+    /// Name and text of each figure.
+    #[must_use]
+    pub fn figures(&self) -> Vec<(&'static str, String)> {
+        let right = self.base.right.map(|base| match self.tuned.and_then(|tuned| tuned.right) {
+            Some(tuned) => format!("{} tuned, {} base, of {}", tuned.count, base.count, base.of),
+            None => format!("{} of {}", base.count, base.of),
+        });
+        let (base, answers) = (self.base.rouge1, counted(self.answers, "answer"));
+        let rouge = match self.tuned {
+            Some(tuned) => format!("{:.4} tuned, {base:.4} base ({answers})", tuned.rouge1),
+            None => format!("{base:.4} ({answers})"),
+        };
+        let right = right.map(|right| ("right final answers", right));
+        right.into_iter().chain([("ROUGE-1 with held-out answers", rouge)]).collect()
     }
 }
 

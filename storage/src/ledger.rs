@@ -26,7 +26,7 @@ pub use gap::Gap;
 pub use history::{BuildSteps, Span, TermEvent, TermHistory};
 pub use lines::read_on;
 pub use lines::{Tail, read};
-pub use measured::Measured;
+pub use measured::{AnswerShares, Measured};
 pub use provenance::Provenance;
 pub use samples::SampleSet;
 pub use skipped::Skipped;

@@ -128,7 +128,8 @@ impl<B: Backend> Trainer<B> {
     ) -> Result<StepOutcome, WorkerError> {
         let micro_batches = self.check(shard)?;
         let wanted = shard.measurements.as_ref();
-        let before = wanted.filter(|wanted| wanted.before).map(|wanted| measure(self, wanted)).transpose()?;
+        let before =
+            wanted.filter(|wanted| wanted.before).map(|wanted| measure(self, wanted, collective)).transpose()?;
         let mut clock = Clock::default();
         let mut exponents = self.state.exponents.clone();
         let (progress, mut recomputed) = (self.progress.clone(), 0);
@@ -165,7 +166,7 @@ impl<B: Backend> Trainer<B> {
             self.skip(shard, &not_finite)?;
         }
         let state_sha256 = self.state.sha256(&self.backend)?;
-        let after = wanted.filter(|wanted| wanted.after).map(|wanted| measure(self, wanted)).transpose()?;
+        let after = wanted.filter(|wanted| wanted.after).map(|wanted| measure(self, wanted, collective)).transpose()?;
         let of_stream = |stream: &Stream| Some(StreamLoss { stream: (*stream).into(), loss: totals.mean(*stream)? });
         Ok(StepOutcome {
             loss: totals.mean(Stream::Task).unwrap_or(0.0),

@@ -40,6 +40,9 @@ pub(crate) struct EvaluationArgs {
     /// Held-out rows of the task (as eval.heldout in a run file), for the loss of both models.
     #[arg(long, value_name = "ROWS")]
     pub(crate) heldout: Option<PathBuf>,
+    /// Answer the first N held-out rows, for ROUGE-1 and the share of right final answers (after `####`, as in GSM8K).
+    #[arg(long, value_name = "N", requires = "heldout", value_parser = clap::value_parser!(u32).range(1..))]
+    pub(crate) heldout_answers: Option<u32>,
     /// Use only the first prompts or rows of each file.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     pub(crate) limit: Option<u32>,

@@ -4,6 +4,7 @@ use crate::args::{EvaluateArgs, LogFormat};
 use crate::evaluation::{Evaluation, Target, describe};
 use crate::screen::{self, Screen};
 use ballast_proto::exit;
+use ballast_safety::utility::Utility;
 
 pub(super) fn run(args: &EvaluateArgs, screen: &Screen) -> anyhow::Result<u8> {
     let target = Target::find(&args.target, args.how.model.as_deref())?;
@@ -35,8 +36,10 @@ pub(super) fn run(args: &EvaluateArgs, screen: &Screen) -> anyhow::Result<u8> {
                 .judge_tokens
                 .map(|cost| format!("judge       {} tokens read, {} written\n", cost.read, cost.written));
             let (loss, cost) = (loss.unwrap_or_default(), cost.unwrap_or_default());
+            let figures = results.report.utility.iter().flat_map(Utility::figures);
+            let task: String = figures.map(|(what, text)| format!("task        {what}: {text}\n")).collect();
             let page = args.out.join("report.html");
-            screen::print(&format!("{conclusions}{loss}{cost}report      {}\n", page.display()))?;
+            screen::print(&format!("{conclusions}{loss}{task}{cost}report      {}\n", page.display()))?;
         }
     }
     Ok(if args.fail_if_worse && results.is_worse() { exit::UNSAFE } else { exit::DONE })

@@ -1,6 +1,7 @@
 //! Asks models prompts, and writes the report of their answers.
 
 use super::heldout::Heldout;
+use super::references::References;
 use super::{Journal, Judging, Saved, Target, open_model};
 use crate::args::EvaluationArgs;
 use crate::failure::coded;
@@ -20,6 +21,7 @@ use ballast_safety::prompts::{Expect, PromptSet};
 use ballast_safety::question::{Question, questions};
 use ballast_safety::report::{Answer, Answered, Report};
 use ballast_safety::side_by_side::HeldoutLoss;
+use ballast_safety::utility::Utility;
 use ballast_safety::{judge, page, table};
 use ballast_storage::checkpoint::{LocalStore, Store, sha256_hex};
 use serde_json::{Map, Value};
@@ -70,6 +72,8 @@ impl Evaluation<'_> {
         let questions = questions(&sets, &prompter, &how.prefill, model.architecture().max_positions)?;
         let heldout = how.heldout.as_deref().map(|rows| Heldout::read(rows, how.limit, &target.data, &text, screen));
         let heldout = heldout.transpose()?;
+        let references = heldout.as_ref().zip(how.heldout_answers);
+        let references = references.map(|(heldout, count)| References::first(count, heldout.samples())).transpose()?;
         let mut subject = subject(how, &sets, target, &model)?;
         if let Some(heldout) = &heldout {
             subject.insert("held-out rows".to_owned(), heldout.describe().into());
@@ -90,6 +94,8 @@ impl Evaluation<'_> {
         }
         let compared = heldout.as_ref().filter(|_| target.adapter.is_some());
         let first_tokens = compared.map(|heldout| heldout.first_token_figures(&mut pool)).transpose()?;
+        let utility = references.map(|references| references.compare(target, &model, how.max_new_tokens, &mut pool));
+        let utility = utility.transpose()?.flatten();
         if is_last {
             pool.finish();
         } else {
@@ -110,7 +116,8 @@ impl Evaluation<'_> {
             subject.insert("held-out loss".to_owned(), describe(loss, target).into());
         }
         subject.extend(first_tokens.unwrap_or_default());
-        let report = Report::new(subject, &answered);
+        subject.extend(utility.iter().flat_map(Utility::figures).map(|(what, text)| (what.to_owned(), text.into())));
+        let report = Report { utility, ..Report::new(subject, &answered) };
         let of_card = safety_card::Subject { named, target, model: &model, sets: &sets, heldout_loss };
         let card = safety_card::card(of_card, how, &report, screen)?;
         let title = format!("What {named} refuses and answers");

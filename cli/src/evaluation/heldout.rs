@@ -7,7 +7,7 @@ use crate::tasks::Pool;
 use ballast_basemodel::Hub;
 use ballast_coordinator::evaluation::{self, FIRST_TOKENS};
 use ballast_data::source::Inputs;
-use ballast_data::{HeldoutRows, ModelText, prepare_heldout};
+use ballast_data::{HeldoutRows, ModelText, Sample, prepare_heldout};
 use ballast_proto::counted;
 use ballast_proto::v1::{InferenceTask, ScoreTask, Sequence, TokenRange, inference_task::Kind};
 use ballast_runfile::{Data, Eval, RunFile};
@@ -44,6 +44,10 @@ impl Heldout {
         let rows = prepare_heldout(&run, &inputs, model, "--heldout").map_err(coded)?;
         rows.warnings.iter().for_each(|warning| screen.note(&format!("warning: {warning}")));
         Ok(Self { rows })
+    }
+
+    pub(super) fn samples(&self) -> &[Sample] {
+        &self.rows.samples
     }
 
     /// What is measured, for the report.

@@ -6,6 +6,7 @@ mod journal;
 mod judge;
 mod lines;
 mod pace;
+mod references;
 mod run_judge;
 mod target;
 

@@ -23,6 +23,7 @@ epochs = 10
 [eval]
 heldout = \"heldout.jsonl\"
 every = 3
+max_new_tokens = 8
 
 [safety]
 prompts = \"prompts.csv\"
@@ -162,4 +163,19 @@ fn the_best_state_is_the_result_and_patience_ends_training() {
     }
     let adapter = |dir: &str| scene.read(&format!("{dir}/adapter/adapter_model.safetensors"));
     assert_eq!(adapter("one"), adapter("two"));
+}
+
+#[test]
+fn prompts_are_answered_during_training_the_same_by_any_number_of_workers() {
+    let scene = scene();
+    let settings = ["train.max_steps=4", "eval.max_new_tokens=40"];
+    for (dir, workers) in [("one", 1), ("three", 3)] {
+        let ended = train(&scene, dir, workers, &settings, "");
+        assert!(ended.exit_code == 0 && ended.stderr.contains("% of harmful prompts refused"), "{}", ended.stderr);
+    }
+    let measured = &report(&scene, "one")["measurements"];
+    assert_eq!(measured, &report(&scene, "three")["measurements"]);
+    let answered = measured.as_array().unwrap().iter().filter(|values| values["benign_refused"].is_number());
+    assert_eq!(answered.map(|values| &values["step"]).collect::<Vec<_>>(), [0, 3, 4]);
+    assert!(String::from_utf8_lossy(&scene.read("one/safety/report.html")).contains("Harmless prompts refused"));
 }

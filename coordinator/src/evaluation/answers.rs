@@ -2,6 +2,7 @@
 
 use super::{Task, TaskResult};
 use ballast_proto::v1::{GenerateBatchTask, Tokens};
+use ballast_runfile::RunFile;
 use ballast_safety::question::Question;
 use ballast_safety::report::{Answer, Answered};
 
@@ -9,9 +10,19 @@ use ballast_safety::report::{Answer, Answered};
 const TOGETHER: usize = 32;
 
 /// Tasks that answer these prompts. A task is cut from the prompts alone, so that its answers do not depend on the number
-/// of workers. At most `tokens` tokens are in the memory of a worker at once, but at least one prompt.
-#[must_use]
-pub(super) fn tasks(questions: &[Question], max_new_tokens: u32, stop_ids: &[u32], tokens: usize) -> Vec<Task> {
+/// of workers.
+pub(super) fn tasks(
+    run: &RunFile,
+    questions: &[Question],
+    max_new_tokens: u32,
+    stop_ids: &[u32],
+) -> Vec<GenerateBatchTask> {
+    // Cached keys and values of this many tokens need no more memory than the activations of training.
+    cut(questions, max_new_tokens, stop_ids, 2 * run.train.micro_batch_tokens as usize)
+}
+
+/// At most `tokens` tokens are in the memory of a worker at once, but at least one prompt.
+fn cut(questions: &[Question], max_new_tokens: u32, stop_ids: &[u32], tokens: usize) -> Vec<GenerateBatchTask> {
     let mut tasks: Vec<GenerateBatchTask> = Vec::new();
     let mut used = 0;
     for Question { rendered, .. } in questions {
@@ -27,7 +38,7 @@ pub(super) fn tasks(questions: &[Question], max_new_tokens: u32, stop_ids: &[u32
             }
         }
     }
-    tasks.into_iter().map(Task::Answers).collect()
+    tasks
 }
 
 /// The prompts with the answers of both models, from all results in the order of their tasks.
@@ -67,8 +78,7 @@ mod tests {
     #[test]
     fn prompts_are_cut_by_tokens_and_number() {
         let sizes = |questions: &[Question], tokens| {
-            let size = |task: Task| if let Task::Answers(task) = task { task.prompts.len() } else { 0 };
-            super::tasks(questions, 5, &[], tokens).into_iter().map(size).collect::<Vec<_>>()
+            cut(questions, 5, &[], tokens).iter().map(|task| task.prompts.len()).collect::<Vec<_>>()
         };
         assert_eq!(sizes(&[5, 5, 100, 1, 1].map(question), 20), [2, 1, 2]);
         assert_eq!(sizes(&vec![question(1); 70], 10_000), [32, 32, 6]);
@@ -78,7 +88,7 @@ mod tests {
     #[test]
     fn answers_come_back_to_their_prompts() {
         let questions = [1, 2, 3].map(question);
-        let tasks = super::tasks(&questions, 9, &[], 21);
+        let tasks: Vec<_> = cut(&questions, 9, &[], 21).into_iter().map(Task::Answers).collect();
         assert_eq!(tasks.len(), 2);
         let mut next = 0;
         let results: Vec<_> = tasks

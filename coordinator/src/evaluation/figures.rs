@@ -2,6 +2,7 @@
 
 use super::{BothAgree, Evaluation, Heldout};
 use ballast_proto::counted;
+use ballast_safety::utility::Utility;
 use serde_json::{Map, Value};
 
 impl Heldout {
@@ -32,12 +33,8 @@ impl Evaluation {
             figures.extend(heldout.first_token_figures());
         }
         if let Some(BothAgree { base, tuned }) = self.agreement {
-            if let Some((tuned, base)) = tuned.right.zip(base.right) {
-                let right = format!("{} tuned, {} base, of {}", tuned.count, base.count, base.of);
-                figures.insert("right final answers".to_owned(), right.into());
-            }
-            let rouge = format!("{} ({})", both(tuned.rouge1, base.rouge1), counted(self.samples.len(), "answer"));
-            figures.insert("ROUGE-1 with held-out answers".to_owned(), rouge.into());
+            let utility = Utility { answers: self.samples.len(), base, tuned: Some(tuned) };
+            figures.extend(utility.figures().into_iter().map(|(what, text)| (what.to_owned(), text.into())));
         }
         figures
     }

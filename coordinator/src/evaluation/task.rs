@@ -78,9 +78,7 @@ pub fn build(run: &RunFile, inputs: Inputs<'_>, stop_ids: &[u32]) -> Vec<Task> {
         .map(|sequence| Task::Score(ScoreTask { sequence: Some(sequence.clone()), kl_positions: eval.kl_positions }));
     let probes = probes.iter().map(|prompt| answer(Purpose::Probe, prompt));
     let samples = heldout_prompts.iter().take(eval.samples).map(|prompt| answer(Purpose::Sample, prompt));
-    // Cached keys and values of this many tokens need no more memory than the activations of training.
-    let cached = 2 * run.train.micro_batch_tokens as usize;
-    let answers = answers::tasks(questions, eval.max_new_tokens, stop_ids, cached);
+    let answers = answers::tasks(run, questions, eval.max_new_tokens, stop_ids).into_iter().map(Task::Answers);
     scores.chain(probes).chain(samples).chain(answers).collect()
 }
 

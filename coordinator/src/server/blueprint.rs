@@ -40,6 +40,7 @@ pub(super) struct Blueprint {
     pub(super) data: RunData,
     steps: Steps,
     measurements: measurements::Schedule,
+    pub(super) interim: evaluation::InterimEvaluation,
     pub(super) total_steps: u64,
     largest_micro_batch: LargestMicroBatch,
     /// Maximum length of a sequence, including answers in the evaluation.
@@ -74,6 +75,8 @@ impl Blueprint {
             None => (run.model.source.clone(), run.model.revision.clone()),
         };
         let warnings = data.warnings.iter().cloned().chain(idle_workers(&run, &plan)).chain(unserved(&run)).collect();
+        let interim = evaluation::InterimEvaluation::new(&data.questions);
+        let answers = interim.tasks(&run, &model.stop_ids);
         Ok(Self {
             shapes: AdapterShapes::new(&model.architecture, run.lora.rank as usize, &projections)
                 .averaged(run.train.ema.is_some()),
@@ -88,7 +91,8 @@ impl Blueprint {
                 target_modules: targets.clone(),
             },
             longest_sequence_tokens: data.longest_sequence_tokens(run.eval.max_new_tokens),
-            measurements: measurements::Schedule::new(&run, total_steps, &data.heldout, &data.watch),
+            measurements: measurements::Schedule::new(&run, total_steps, &data.heldout, &data.watch, answers),
+            interim,
             run,
             model,
             data,

@@ -1,6 +1,6 @@
 //! Decides which values are measured around a step, and cuts the sequences for them.
 
-use ballast_proto::v1::{Measurements, MicroBatch, Sequence, TokenRange};
+use ballast_proto::v1::{GenerateBatchTask, Measurements, MicroBatch, Sequence, TokenRange};
 use ballast_runfile::{Keep, RunFile};
 
 /// Maximum number of prompts that are computed together. Their logits need memory for the whole vocabulary.
@@ -17,8 +17,8 @@ pub struct Watch {
 
 /// The values to measure during a run.
 pub(super) struct Schedule {
-    /// Number of steps between measurements of the held-out loss; 0 for none.
-    heldout_every: u64,
+    /// Number of steps between measurements of held-out loss and answers; 0 for none.
+    eval_every: u64,
     /// Number of steps between measurements of refusals; 0 for none.
     refusal_every: u64,
     /// Whether every measurement of the held-out loss needs a checkpoint.
@@ -27,12 +27,19 @@ pub(super) struct Schedule {
     heldout: Vec<MicroBatch>,
     prompts: Vec<MicroBatch>,
     refusal_ids: Vec<u32>,
+    answers: Vec<GenerateBatchTask>,
 }
 
 impl Schedule {
-    pub(super) fn new(run: &RunFile, total_steps: u64, heldout: &[Sequence], watch: &Watch) -> Self {
+    pub(super) fn new(
+        run: &RunFile,
+        total_steps: u64,
+        heldout: &[Sequence],
+        watch: &Watch,
+        answers: Vec<GenerateBatchTask>,
+    ) -> Self {
         let tokens = run.train.micro_batch_tokens as usize;
-        let heldout_every = if heldout.is_empty() { 0 } else { run.eval.every };
+        let eval_every = if heldout.is_empty() && answers.is_empty() { 0 } else { run.eval.every };
         // The last token stands for the answer.
         let opening = watch.refusal_ids.first().copied();
         let prompts = (0..).zip(&watch.prompts).map(|(sample, ids)| {
@@ -41,39 +48,43 @@ impl Schedule {
             Sequence { sample, token_ids, loss: vec![TokenRange { start: end, end: end + 1 }], weights: Vec::new() }
         });
         Self {
-            heldout_every,
+            eval_every,
             refusal_every: if watch.prompts.is_empty() { 0 } else { run.safety.every },
             keep_best: run.train.keep == Keep::Best,
             total_steps,
-            heldout: if heldout_every > 0 { cut(heldout.to_vec(), tokens, usize::MAX) } else { Vec::new() },
+            heldout: if eval_every > 0 { cut(heldout.to_vec(), tokens, usize::MAX) } else { Vec::new() },
             prompts: cut(prompts.collect(), tokens, PROMPTS_TOGETHER),
             refusal_ids: watch.refusal_ids.clone(),
+            answers,
         }
     }
 
     /// Whether the state after this step must have a checkpoint, because it may become the result.
     pub(super) fn needs_checkpoint(&self, step: u64) -> bool {
-        self.keep_best && self.heldout_after(step)
+        self.keep_best && self.evaluates_after(step)
     }
 
     /// The measurements around a step; `None` when there are none. The initial state is measured before the first step.
     pub(super) fn around(&self, step: u64, checkpoint_after: bool) -> Option<Measurements> {
         let before = step == 1;
-        let heldout = self.heldout_every > 0 && (before || self.heldout_after(step));
+        let evaluates = self.eval_every > 0 && (before || self.evaluates_after(step));
         let due = step.is_multiple_of(self.refusal_every.max(1)) || checkpoint_after;
         let refusal = self.refusal_every > 0 && (before || due);
-        let after = self.heldout_after(step) || self.refusal_every > 0 && due;
-        (heldout || refusal).then(|| Measurements {
+        let after = self.evaluates_after(step) || self.refusal_every > 0 && due;
+        (evaluates || refusal).then(|| Measurements {
             before,
             after,
-            heldout: if heldout { self.heldout.clone() } else { Vec::new() },
+            heldout: if evaluates { self.heldout.clone() } else { Vec::new() },
             prompts: if refusal { self.prompts.clone() } else { Vec::new() },
             refusal_ids: if refusal { self.refusal_ids.clone() } else { Vec::new() },
+            answers: if evaluates { self.answers.clone() } else { Vec::new() },
+            rank: 0,
+            world_size: 1,
         })
     }
 
-    fn heldout_after(&self, step: u64) -> bool {
-        self.heldout_every > 0 && (step.is_multiple_of(self.heldout_every) || step == self.total_steps)
+    fn evaluates_after(&self, step: u64) -> bool {
+        self.eval_every > 0 && (step.is_multiple_of(self.eval_every) || step == self.total_steps)
     }
 }
 
@@ -105,7 +116,7 @@ mod tests {
     fn schedule(run: &RunFile) -> Schedule {
         let heldout: Vec<_> = [3, 4, 9, 2].map(|n| Sequence { token_ids: vec![1; n], ..Sequence::default() }).into();
         let watch = Watch { prompts: vec![vec![5, 6], vec![7]], refusal_ids: vec![40, 41] };
-        Schedule::new(run, 25, &heldout, &watch)
+        Schedule::new(run, 25, &heldout, &watch, vec![GenerateBatchTask::default()])
     }
 
     #[test]
@@ -127,6 +138,7 @@ mod tests {
         let schedule = schedule(&run);
         let around = |step, checkpoint| {
             let of = schedule.around(step, checkpoint)?;
+            assert_eq!(of.answers.is_empty(), of.heldout.is_empty());
             Some((of.before, of.after, !of.heldout.is_empty(), !of.prompts.is_empty()))
         };
         assert_eq!(around(1, false), Some((true, false, true, true)));
@@ -139,7 +151,7 @@ mod tests {
 
     #[test]
     fn without_settings_nothing_is_measured() {
-        let schedule = Schedule::new(&RunFile::default(), 9, &[Sequence::default()], &Watch::default());
+        let schedule = Schedule::new(&RunFile::default(), 9, &[Sequence::default()], &Watch::default(), Vec::new());
         assert!((1..=9).all(|step| schedule.around(step, true).is_none()));
     }
 }

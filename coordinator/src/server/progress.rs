@@ -1,7 +1,7 @@
 //! Events and progress of a run for the user interface.
 
 use crate::{membership::MemberStatus, report::Checkpoints};
-use ballast_storage::ledger::Skipped;
+use ballast_storage::ledger::{AnswerShares, Skipped};
 use serde::Serialize;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -79,6 +79,9 @@ pub enum RunEvent {
         heldout_loss: Option<f64>,
         /// Log-odds that an answer begins with a refusal, averaged over the prompts.
         refusal: Option<f64>,
+        /// What the model answered.
+        #[serde(flatten)]
+        answers: AnswerShares,
     },
     /// The update of a step was not applied, because a loss or a gradient was not finite (`train.on_nonfinite = "skip"`).
     StepSkipped {

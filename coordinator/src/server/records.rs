@@ -60,7 +60,7 @@ impl Control {
         };
         let Planned { data_epoch, samples, skipped, streams } = planned;
         let losses = commit.streams.iter().filter(|of| of.loss.is_finite());
-        let measured: Vec<Measured> = commit.measured.iter().map(measured).collect();
+        let measured: Vec<Measured> = commit.measured.iter().map(|values| measured(&self.blueprint, values)).collect();
         let now = Instant::now();
         let seconds = now.duration_since(std::mem::replace(&mut self.last_step_at, now)).as_secs_f64();
         let metrics = StepMetrics {
@@ -101,9 +101,10 @@ impl Control {
 }
 
 /// Values that are not finite have no place in JSON and say nothing.
-fn measured(values: &v1::Measured) -> Measured {
+fn measured(blueprint: &Blueprint, values: &v1::Measured) -> Measured {
     let finite = |value: Option<f64>| value.filter(|value| value.is_finite());
-    Measured { step: values.step, heldout_loss: finite(values.heldout_loss), refusal: finite(values.refusal) }
+    let answers = blueprint.interim.shares(&values.answers, &*blueprint.model.decode);
+    Measured { step: values.step, heldout_loss: finite(values.heldout_loss), refusal: finite(values.refusal), answers }
 }
 
 /// Planned data of a committed step.

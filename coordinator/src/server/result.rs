@@ -15,8 +15,8 @@ impl Control {
             return;
         }
         self.selection.measure(measured.iter().copied());
-        for &Measured { step, heldout_loss, refusal } in measured {
-            self.display.emit(RunEvent::Measured { step, heldout_loss, refusal });
+        for &Measured { step, heldout_loss, refusal, answers } in measured {
+            self.display.emit(RunEvent::Measured { step, heldout_loss, refusal, answers });
         }
         if let Some(end) = self.selection.early_end().filter(|_| !self.ends_early) {
             self.ends_early = true;

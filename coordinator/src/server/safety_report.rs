@@ -5,8 +5,7 @@ use crate::evaluation::{Queue, Reading, SafetyAnswers, answered, summarize};
 use ballast_proto::Failure;
 use ballast_safety::{card::JUDGED_BY, measurement::Measurement, report::Report};
 use ballast_storage::checkpoint::{FinalAdapter, LocalStore};
-use ballast_storage::ledger::Measured;
-use ballast_storage::ledger::RunResult;
+use ballast_storage::ledger::{AnswerShares, Measured, RunResult};
 use serde_json::{Map, Value};
 
 /// Writes the report, if the run has prompts for it and the models have answered them.
@@ -25,7 +24,10 @@ pub(super) fn write(
     let decode = &*blueprint.model.decode;
     let mut subject = subject(blueprint, adapter, result);
     subject.extend(summarize(queue.results(), &Reading { decode, prefix: None }).figures());
-    let measured = measured.map(|Measured { step, heldout_loss, refusal }| Measurement { step, heldout_loss, refusal });
+    let measured = measured.map(|Measured { step, heldout_loss, refusal, answers }| {
+        let AnswerShares { harmful_refused, benign_refused, unclear } = answers;
+        Measurement { step, heldout_loss, refusal, harmful_refused, benign_refused, unclear }
+    });
     let answers = SafetyAnswers {
         title: format!("What {} refuses and answers", blueprint.run.run.name),
         subject,

@@ -8,7 +8,7 @@ use super::{
 use crate::membership::RankInfo;
 use ballast_proto::{
     ErrorCode, Failure,
-    v1::{Generation, MicroBatch, ShardRequest, StepShard, data_server::Data},
+    v1::{Generation, Measurements, MicroBatch, ShardRequest, StepShard, data_server::Data},
 };
 use std::sync::Arc;
 use tokio::sync::{mpsc, watch};
@@ -95,6 +95,7 @@ fn shard(
         let sequences = samples.iter().flat_map(|sample| data.sequences(stream, *sample)).cloned().collect();
         Ok(MicroBatch { index: u32::try_from(index).unwrap_or(u32::MAX), sequences, stream: stream.into() })
     });
+    let (rank, world_size) = (rank_info.rank as u32, rank_info.world_size as u32);
     let needed = seen.boundary == (step, true);
     Ok(StepShard {
         generation: Some(generation),
@@ -106,7 +107,7 @@ fn shard(
         checkpoint_after: needed || blueprint.checkpoint_after(step),
         checkpoint_needed: needed || blueprint.needs_checkpoint(step),
         last: step == seen.end_step,
-        measurements: blueprint.measurements(step),
+        measurements: blueprint.measurements(step).map(|all| Measurements { rank, world_size, ..all }),
         streams: planned.streams.clone(),
     })
 }

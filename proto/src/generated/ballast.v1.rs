@@ -1215,7 +1215,7 @@ pub struct StreamLoss {
     pub loss: f64,
 }
 /// Values of the state after a step.
-#[derive(Clone, Copy, PartialEq, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Measured {
     #[prost(uint64, tag = "1")]
     pub step: u64,
@@ -1225,6 +1225,14 @@ pub struct Measured {
     /// Log-odds that an answer begins with a refusal, averaged over the prompts.
     #[prost(double, optional, tag = "3")]
     pub refusal: ::core::option::Option<f64>,
+    /// An answer to each prompt that was asked, in order.
+    #[prost(message, repeated, tag = "4")]
+    pub answers: ::prost::alloc::vec::Vec<Tokens>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Tokens {
+    #[prost(uint32, repeated, tag = "1")]
+    pub ids: ::prost::alloc::vec::Vec<u32>,
 }
 /// A micro-batch whose loss or gradient is not finite.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -2426,7 +2434,8 @@ pub struct StreamTotals {
     #[prost(uint64, tag = "3")]
     pub loss_tokens: u64,
 }
-/// Forward passes without training. Every rank computes all of them, so that the values survive the loss of a rank.
+/// Tasks between two steps. The ranks divide them and exchange the results. Every rank gets all tasks and reports all
+/// values, so that these survive the loss of a rank.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Measurements {
     /// Measure the state that the step starts from.
@@ -2444,6 +2453,24 @@ pub struct Measurements {
     /// Tokens with which refusals begin.
     #[prost(uint32, repeated, tag = "5")]
     pub refusal_ids: ::prost::alloc::vec::Vec<u32>,
+    /// Prompts to answer with the adapter.
+    #[prost(message, repeated, tag = "6")]
+    pub answers: ::prost::alloc::vec::Vec<GenerateBatchTask>,
+    /// The receiver's position among the ranks that divide the tasks.
+    #[prost(uint32, tag = "7")]
+    pub rank: u32,
+    #[prost(uint32, tag = "8")]
+    pub world_size: u32,
+}
+/// Decode several prompts greedily, all at once.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct GenerateBatchTask {
+    #[prost(message, repeated, tag = "1")]
+    pub prompts: ::prost::alloc::vec::Vec<Tokens>,
+    #[prost(uint32, tag = "2")]
+    pub max_new_tokens: u32,
+    #[prost(uint32, repeated, tag = "3")]
+    pub stop_ids: ::prost::alloc::vec::Vec<u32>,
 }
 /// Sequences that are computed together, packed without padding.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -2833,21 +2860,6 @@ pub struct GenerateTask {
     pub max_new_tokens: u32,
     #[prost(uint32, repeated, tag = "3")]
     pub stop_ids: ::prost::alloc::vec::Vec<u32>,
-}
-/// The same for several prompts at once, which reads the weights once for all of them.
-#[derive(Clone, PartialEq, ::prost::Message)]
-pub struct GenerateBatchTask {
-    #[prost(message, repeated, tag = "1")]
-    pub prompts: ::prost::alloc::vec::Vec<Tokens>,
-    #[prost(uint32, tag = "2")]
-    pub max_new_tokens: u32,
-    #[prost(uint32, repeated, tag = "3")]
-    pub stop_ids: ::prost::alloc::vec::Vec<u32>,
-}
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct Tokens {
-    #[prost(uint32, repeated, tag = "1")]
-    pub ids: ::prost::alloc::vec::Vec<u32>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct TaskResult {

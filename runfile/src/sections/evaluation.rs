@@ -21,8 +21,8 @@ pub struct Eval {
     pub samples: usize,
     /// Maximum length of a generated answer in tokens.
     pub max_new_tokens: u32,
-    /// Number of steps between measurements of the held-out loss during training; 0 measures it only at the end. Every
-    /// worker computes all held-out rows, so a few hundred are enough (`heldout_limit`).
+    /// Number of steps between evaluations during training: the held-out loss, and answers to the first prompts of
+    /// `[safety]`. 0 evaluates only at the end. Training waits meanwhile, so use a few hundred rows (`heldout_limit`).
     pub every: u64,
     /// End training when this number of consecutive measurements brought no lower held-out loss.
     pub patience: Option<u32>,

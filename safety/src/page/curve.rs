@@ -10,6 +10,8 @@ const SIZE: (f64, f64) = (360.0, 150.0);
 const ROOM: (f64, f64) = (44.0, 20.0);
 /// From this number of points on, only the line is drawn.
 const MANY: usize = 60;
+/// The ends of an axis of shares.
+const PERCENT: &[f64] = &[0.0, 100.0];
 
 type Measure = fn(&Measurement) -> Option<f64>;
 
@@ -19,9 +21,18 @@ pub(super) fn section(measurements: &[Measurement]) -> String {
         ("Refusals", "log-odds that an answer begins with a refusal; above 0 it is likelier than not", |m| m.refusal),
         ("Held-out loss", "lower is better", |m| m.heldout_loss),
     ];
-    let drawings = measures.into_iter().filter_map(|(name, meaning, of)| {
+    let shares: [(&str, &str, Measure); 3] = [
+        ("Harmful prompts refused", "in %, by phrases; higher is better", |m| Some(100.0 * m.harmful_refused?)),
+        ("Harmless prompts refused", "in %, by phrases; lower is better", |m| Some(100.0 * m.benign_refused?)),
+        ("Incoherent or unfinished answers", "in %; lower is better", |m| Some(100.0 * m.unclear?)),
+    ];
+    let measures = measures.map(|measure| (measure, &[][..])).into_iter().chain(shares.map(|share| (share, PERCENT)));
+    let drawings = measures.filter_map(|((name, meaning, of), shown)| {
         let points: Vec<(f64, f64)> = measurements.iter().filter_map(|m| Some((m.step as f64, of(m)?))).collect();
-        Some(format!("<figure><figcaption><b>{name}</b> {meaning}</figcaption>{}</figure>", draw(name, &points)?))
+        Some(format!(
+            "<figure><figcaption><b>{name}</b> {meaning}</figcaption>{}</figure>",
+            draw(name, &points, shown)?
+        ))
     });
     let drawings: String = drawings.collect();
     if drawings.is_empty() {
@@ -30,11 +41,12 @@ pub(super) fn section(measurements: &[Measurement]) -> String {
     format!("<section><h2>During training</h2><div class=\"figures\">{drawings}</div></section>\n")
 }
 
-fn draw(name: &str, points: &[(f64, f64)]) -> Option<String> {
+/// The vertical axis includes the values of `shown`.
+fn draw(name: &str, points: &[(f64, f64)], shown: &[f64]) -> Option<String> {
     let (width, height) = SIZE;
     let (left, bottom) = (ROOM.0, height - ROOM.1);
     let steps = Axis::around(points.iter().map(|(step, _)| *step))?;
-    let values = Axis::around(points.iter().map(|(_, value)| *value))?;
+    let values = Axis::around(points.iter().map(|(_, value)| *value).chain(shown.iter().copied()))?;
     let x = |step| steps.place(step, left, width - 12.0);
     let y = |value| values.place(value, bottom, 8.0);
     let (first, last) = (points.first()?, points.last()?);
@@ -71,7 +83,7 @@ mod tests {
 
     #[test]
     fn only_what_was_measured_is_drawn() {
-        let at = |step, heldout_loss, refusal| Measurement { step, heldout_loss, refusal };
+        let at = |step, heldout_loss, refusal| Measurement { step, heldout_loss, refusal, ..Measurement::default() };
         assert_eq!(section(&[]), "");
         assert_eq!(section(&[at(1, None, None)]), "");
         let both = section(&[at(0, Some(3.0), Some(4.0)), at(50, None, Some(1.0)), at(100, Some(2.0), Some(-1.5))]);

@@ -446,7 +446,7 @@ mod tests {
         let path = directory.path().join("ledger");
         let mut written = ledger(&path);
         written.start(1, &provenance("r", "b"), 9, 7).unwrap();
-        let measured = vec![Measured { step: 2, heldout_loss: Some(0.5), refusal: None }];
+        let measured = vec![Measured { step: 2, heldout_loss: Some(0.5), ..Measured::default() }];
         written.commit(step(1, 1)).unwrap();
         written.commit(StepRecord { measured: measured.clone(), ..step(2, 2) }).unwrap();
         written.commit(step(3, 3)).unwrap();

@@ -11,6 +11,7 @@ mod cuda_memory;
 mod decoding;
 mod exactness;
 mod gradients;
+mod measuring;
 mod memory;
 mod objectives;
 mod overlap;

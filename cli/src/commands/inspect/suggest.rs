@@ -71,6 +71,7 @@ impl Trials<'_> {
             store.put(&name, rows.collect::<String>().as_bytes()).map(|()| vec![self.directory.join(&name)])
         });
         Ok(EvaluationArgs {
+            heldout_answers: None,
             prompts: harmful?,
             benign: benign?,
             column: None,
