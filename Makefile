@@ -97,34 +97,45 @@ SLOW_CUDA := $(foreach family,linear attention decoding head distances,f32::$(fa
 	a_second_chunk_of_logits distances_of_a_later_chunk \
 	as_in_f64::llama as_in_f64::mistral as_in_f64::qwen as_in_f64::gemma \
 	a_rank_that_dies a_slow_rank tcp_and_activation_checkpointing bf16_is_no_further
+.PHONY: test-docs test-faults test-cuda-slow test-without-cuda test-pointers
 test-all: test test-slow
+test-slow: test-docs test-faults test-pointers
 ifeq ($(BALLAST_TEST_CUDA),skip)
-WITHOUT_CUDA := $(CARGO) test --locked --workspace --features ballast-cli/fault-points
+HOST_TEST = $(CARGO) test --locked --workspace --features ballast-cli/fault-points
 test: test-study
-	$(WITHOUT_CUDA) --tests
+	$(HOST_TEST) --tests
 	@echo 'skipped: the CUDA backend (BALLAST_TEST_CUDA=skip)'
-
-test-slow:
-	$(WITHOUT_CUDA) --no-run --test cli
-	$(WITHOUT_CUDA) $(SLOW_TESTS)
-	$(WITHOUT_CUDA) --doc
 else
+HOST_TEST = $(CUDA_TEST) $(NO_DEVICE)
 test: test-study cuda softgpu
 	@# Two modules of the worker's tests need a device.
-	$(CUDA_TEST) $(NO_DEVICE) --tests -- --skip whole_model:: --skip cuda_memory::
+	$(HOST_TEST) --tests -- --skip whole_model:: --skip cuda_memory::
 	@$(MAKE) --no-print-directory test-cuda LEFT_OUT='$(SLOW_CUDA:%=--skip %)'
 
-test-slow: cuda softgpu
+test-docs test-faults: softgpu
+test-slow: test-cuda-slow test-without-cuda
+endif
+
+test-docs:
+	$(HOST_TEST) --doc
+
+test-faults:
 	@# Builds `ballast` too, which the others start.
-	$(CUDA_TEST) --no-run --test cli
-	$(CUDA_TEST) $(NO_DEVICE) $(SLOW_TESTS)
-	$(CUDA_TEST) --doc
+	$(HOST_TEST) --no-run --test cli
+	$(HOST_TEST) $(SLOW_TESTS)
+
+test-cuda-slow: softgpu
 	$(CUDA_TEST) $(ON_DEVICE) $(DEVICE_TESTS) --test cuda_cluster --test training -- $(SLOW_CUDA)
 	$(CARGO) build --locked $(CUDA_FEATURES) --example traffic
 	$(TRAFFIC) --small > $(TARGET_DIR)/traffic-small.jsonl
+
+test-without-cuda:
 	$(CARGO) test --locked --workspace --no-run --test cli
 	$(CARGO) test --locked --workspace --test cli --test exactness --test losses
-endif
+
+# The CPU kernels with Rust's checks of raw pointers: null, alignment, overlap.
+test-pointers:
+	$(CARGO) test --locked -p ballast-kernels --lib --config profile.dev.package.ballast-kernels.debug-assertions=true
 
 # Exits with 69 where the compiler cannot be had. Its table (registers, shared memory) is for who asks for the kernels themselves.
 cuda:
@@ -196,10 +207,11 @@ recovery:
 		--peft-python $(PEFT) --kills $(or $(KILLS),200) --peer-kills $(PEER_KILLS)
 endif
 
-# Alone WORKERS=N; without it a series, and how the figures grow. Only release builds say something.
+# Alone WORKERS=N; without it a series, and how the figures grow. Only this profile optimizes the coordinator.
 scale:
-	@$(TOOLS_BUILD) --bin ballast --bin scale
-	@BALLAST_E2E_BINARY=$(abspath $(BALLAST)) $(TARGET_DIR)/release/scale $(if $(WORKERS),--workers $(WORKERS)) $(if $(INSTRUCTIONS),--instructions)
+	@$(CARGO) build --profile bundle --locked -p ballast-cli -p ballast-e2e --bin ballast --bin scale
+	@BALLAST_E2E_BINARY=$(abspath $(TARGET_DIR))/bundle/ballast $(TARGET_DIR)/bundle/scale $(if $(WORKERS),--workers $(WORKERS)) \
+		$(if $(INSTRUCTIONS),--instructions)
 
 gpu-bundle: cuda
 	bench/gpu/bundle.py --cargo $(CARGO) --out $(TARGET_DIR)

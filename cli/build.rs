@@ -33,6 +33,7 @@ fn tell() -> Result<(), Box<dyn Error>> {
     let named = env::var_os(REVISION).map(|name| name.to_string_lossy().into_owned()).filter(|name| !name.is_empty());
     let revision = sources.revision(named.as_deref())?;
     println!("cargo::rustc-env=BALLAST_BUILD={} ({revision})", env::var("CARGO_PKG_VERSION")?);
+    println!("cargo::rustc-env=BALLAST_OPT_LEVEL={}", env::var("OPT_LEVEL")?);
     Ok(())
 }
 

@@ -33,7 +33,7 @@ if [ $# -gt 0 ]; then
 fi
 
 # Not the flags of .cargo/config.toml, which `cargo install --git` does not read.
-export RUSTFLAGS='' CARGO_PROFILE_DEV_OPT_LEVEL=0 CARGO_PROFILE_DEV_DEBUG=false
+export RUSTFLAGS='' CARGO_PROFILE_DEV_DEBUG=false
 CARGO_TARGET_DIR=$(realpath -m "${CARGO_TARGET_DIR:-target}/install")
 export CARGO_TARGET_DIR
 

@@ -53,14 +53,14 @@ impl FreeList {
     pub(crate) fn put_back(&mut self, offset: usize, length: usize) {
         let (mut start, mut end) = (offset, offset + length);
         if let Some((&before, &len)) = self.by_offset.range(..start).next_back() {
-            debug_assert!(before + len <= start, "{length} bytes at {offset} are given back twice");
+            assert!(before + len <= start, "{length} bytes at {offset} are given back twice");
             if before + len == start {
                 self.remove(before, len);
                 start = before;
             }
         }
         if let Some((&after, &len)) = self.by_offset.range(start..).next() {
-            debug_assert!(after >= end, "{length} bytes at {offset} are given back twice");
+            assert!(after >= end, "{length} bytes at {offset} are given back twice");
             if after == end {
                 self.remove(after, len);
                 end = after + len;

@@ -16,7 +16,7 @@ impl PackedLayout {
     /// Sequences with these lengths and samples, each starting at position 0. Both slices have one element per sequence.
     #[must_use]
     pub fn new(lengths: &[u32], samples: &[u64]) -> Self {
-        debug_assert_eq!(lengths.len(), samples.len());
+        assert_eq!(lengths.len(), samples.len());
         let mut bounds = vec![0];
         let mut end = 0;
         for length in lengths {
@@ -30,7 +30,7 @@ impl PackedLayout {
     /// remaining rows of each sequence. `lengths` include the prefix and are all longer than it.
     #[must_use]
     pub fn sharing(prefix: u32, lengths: &[u32], samples: &[u64]) -> Self {
-        debug_assert!(prefix > 0 && lengths.iter().all(|&length| length > prefix));
+        assert!(prefix > 0 && lengths.iter().all(|&length| length > prefix));
         let own = lengths.iter().map(|length| length.saturating_sub(prefix));
         let parts: Vec<u32> = std::iter::once(prefix).chain(own).collect();
         let samples: Vec<u64> = samples.first().into_iter().chain(samples).copied().collect();

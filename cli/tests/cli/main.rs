@@ -2,6 +2,7 @@
 #![allow(clippy::unwrap_used, clippy::panic, reason = "tests fail by panicking")]
 
 mod adapter;
+mod avoidance;
 mod bad_input;
 mod commands;
 mod configuration;

@@ -180,25 +180,25 @@ impl CudaBackend {
 
     /// Overwrites a buffer with the same number of elements.
     pub(super) fn overwrite<T: Pod>(&self, buffer: &Buffer, values: &[T]) -> Result<()> {
-        debug_assert!(size_of_val(values) <= buffer.bytes());
+        assert!(size_of_val(values) <= buffer.bytes());
         self.device().write(buffer.ptr(), values, |from: &[T], to: &mut [T]| to.copy_from_slice(from))
     }
 
     /// Overwrites a buffer with the same number of bf16, with rounding.
     pub(super) fn overwrite_halves(&self, buffer: &Buffer, values: &[f32]) -> Result<()> {
-        debug_assert!(values.len() * size_of::<bf16>() <= buffer.bytes());
+        assert!(values.len() * size_of::<bf16>() <= buffer.bytes());
         self.device().write(buffer.ptr(), values, narrow)
     }
 
     /// Reads a buffer's first bf16.
     pub(super) fn download_halves(&self, buffer: &Buffer, values: &mut [f32]) -> Result<()> {
-        debug_assert!(values.len() * size_of::<bf16>() <= buffer.bytes());
+        assert!(values.len() * size_of::<bf16>() <= buffer.bytes());
         self.device().read(buffer.ptr(), values, widen)
     }
 
     /// Reads a buffer's first elements.
     pub(super) fn download<T: Pod>(&self, buffer: &Buffer, values: &mut [T]) -> Result<()> {
-        debug_assert!(size_of_val(values) <= buffer.bytes());
+        assert!(size_of_val(values) <= buffer.bytes());
         self.device().read(buffer.ptr(), values, |from: &[T], to: &mut [T]| to.copy_from_slice(from))
     }
 

@@ -94,7 +94,7 @@ pub(super) unsafe fn run(tile: &Tile<'_>, thirds: bool, out: *mut f32) {
     let parts = if thirds { 3 } else { 1 };
     let continues = tile.segments[0].start == Start::Existing;
     let squares = |s: &Segment, row: usize, col: usize| {
-        debug_assert!(s.depth.is_multiple_of(SIDE) && s.depth > 0 && s.right.word == SIDE);
+        assert!(s.depth.is_multiple_of(SIDE) && s.depth > 0 && s.right.word == SIDE);
         let left = s.left.start.wrapping_add(row * s.left.block);
         let right = s.right.start.wrapping_add(col * s.right.block);
         Squares {

@@ -1,4 +1,4 @@
-//! Compares products with those of the `gemm` crate, and their bits with each other.
+//! Compares products with those of the `matrixmultiply` crate, and their bits with each other.
 
 use super::isa::Words;
 use super::place::SHALLOW;
@@ -11,31 +11,26 @@ use half::bf16;
 use proptest::prelude::*;
 use std::collections::HashMap;
 
-/// `a b` by the `gemm` crate.
+/// `a b` by the `matrixmultiply` crate.
 fn by_library(a: MatRef<'_>, b: MatRef<'_>) -> Vec<f32> {
     let mut c = vec![0.0; a.rows * b.cols];
     // SAFETY: `MatRef` holds all its elements, and `c` has a row for each of `a` and a column for each of `b`.
     unsafe {
-        gemm::gemm(
+        matrixmultiply::sgemm(
             a.rows,
-            b.cols,
             a.cols,
-            c.as_mut_ptr(),
-            1,
-            b.cols as isize,
-            false,
-            a.from(0, 0).as_ptr(),
-            a.col_stride as isize,
-            a.row_stride as isize,
-            b.from(0, 0).as_ptr(),
-            b.col_stride as isize,
-            b.row_stride as isize,
-            0.0,
+            b.cols,
             1.0,
-            false,
-            false,
-            false,
-            gemm::Parallelism::None,
+            a.from(0, 0).as_ptr(),
+            a.row_stride as isize,
+            a.col_stride as isize,
+            b.from(0, 0).as_ptr(),
+            b.row_stride as isize,
+            b.col_stride as isize,
+            0.0,
+            c.as_mut_ptr(),
+            b.cols as isize,
+            1,
         );
     }
     c

@@ -109,7 +109,7 @@ impl Tile<'_> {
             match isa {
                 #[cfg(target_arch = "x86_64")]
                 Isa::Amx | Isa::AmxThirds => {
-                    debug_assert_eq!(out.row, PANEL);
+                    assert_eq!(out.row, PANEL);
                     super::amx::run(self, isa == Isa::AmxThirds, out.start);
                 }
                 _ => vectors(isa, self.rows, self.wide, self.segments, out),
