@@ -6,7 +6,9 @@ SHELL := /bin/bash
 
 CARGO ?= cargo
 TARGET_DIR := $(or $(CARGO_TARGET_DIR),target)
-BALLAST := $(TARGET_DIR)/release/ballast
+# Benchmarks and comparisons use the profile of the wheel and the images.
+TOOLS := $(TARGET_DIR)/bundle
+BALLAST := $(TOOLS)/ballast
 CACHE := $(or $(XDG_CACHE_HOME),$(HOME)/.cache)/ballast
 # The interpreter of bench/make-peft-env.sh's environment.
 PEFT ?= $(CACHE)/peft-env/python
@@ -80,7 +82,7 @@ help:
 
 demo:
 	$(CARGO) build --release --locked -p ballast-cli
-	$(BALLAST) train examples/smollm2-gsm8k.toml
+	$(TARGET_DIR)/release/ballast train examples/smollm2-gsm8k.toml
 
 # `make test` runs what catches nearly every mistake, `make test-slow` the rest: test targets with `test = false` in their Cargo.toml that need no
 # device, some of the CUDA tests, and the binary without CUDA. `make test-all` is both.
@@ -171,7 +173,7 @@ test-cuda: cuda $(if $(SOFTGPU_LIB),,softgpu)
 	$(CUDA_TEST) $(ON_DEVICE) --test cuda_cluster -- $(LEFT_OUT)
 
 # Always with `ballast`: for the tools alone cargo would resolve other features and compile everything twice.
-TOOLS_BUILD := $(CARGO) build --release --locked -p ballast-cli -p ballast-e2e
+TOOLS_BUILD := $(CARGO) build --profile bundle --locked -p ballast-cli -p ballast-e2e
 
 # Real processes, built with the points at which they can be struck.
 CHAOS_BUILD := $(CARGO) build --locked --workspace --features ballast-cli/fault-points
@@ -199,7 +201,7 @@ ifeq ($(MODEL),smollm2)
 recovery:
 	@$(TOOLS_BUILD) --bin ballast --bin recovery
 	@bench/fetch-model.sh >&2
-	@exec env BALLAST_E2E_BINARY=$(abspath $(BALLAST)) $(TARGET_DIR)/release/recovery --model smollm2 --kills $(or $(KILLS),10) --stops 2
+	@exec env BALLAST_E2E_BINARY=$(abspath $(BALLAST)) $(TOOLS)/recovery --model smollm2 --kills $(or $(KILLS),10) --stops 2
 else
 recovery:
 	@$(CHAOS_BUILD) --bin ballast --bin recovery --bin dump_samples
@@ -207,11 +209,10 @@ recovery:
 		--peft-python $(PEFT) --kills $(or $(KILLS),200) --peer-kills $(PEER_KILLS)
 endif
 
-# Alone WORKERS=N; without it a series, and how the figures grow. Only this profile optimizes the coordinator.
+# Alone WORKERS=N; without it a series, and how the figures grow.
 scale:
-	@$(CARGO) build --profile bundle --locked -p ballast-cli -p ballast-e2e --bin ballast --bin scale
-	@BALLAST_E2E_BINARY=$(abspath $(TARGET_DIR))/bundle/ballast $(TARGET_DIR)/bundle/scale $(if $(WORKERS),--workers $(WORKERS)) \
-		$(if $(INSTRUCTIONS),--instructions)
+	@$(TOOLS_BUILD) --bin ballast --bin scale
+	@BALLAST_E2E_BINARY=$(abspath $(BALLAST)) $(TOOLS)/scale $(if $(WORKERS),--workers $(WORKERS)) $(if $(INSTRUCTIONS),--instructions)
 
 gpu-bundle: cuda
 	bench/gpu/bundle.py --cargo $(CARGO) --out $(TARGET_DIR)
@@ -269,19 +270,19 @@ s3-server:
 
 parity:
 	$(TOOLS_BUILD)
-	$(TARGET_DIR)/release/parity $(GOLDEN) $(if $(DTYPE),--dtype $(DTYPE))
+	$(TOOLS)/parity $(GOLDEN) $(if $(DTYPE),--dtype $(DTYPE))
 
-GEMM_BUILD := $(CARGO) build --quiet --release --locked -p ballast-kernels --example gemm
+GEMM_BUILD := $(CARGO) build --quiet --profile bundle --locked -p ballast-kernels --example gemm
 bench:
 	@$(TOOLS_BUILD)
 	@$(if $(QUICK),,$(GEMM_BUILD))
 	@bench/fetch-model.sh >&2
-	@bench/run.py --ballast $(BALLAST) --tools $(TARGET_DIR)/release --peft-python $(PEFT) $(if $(QUICK),--quick) $(if $(DTYPE),--dtype $(DTYPE)) \
+	@bench/run.py --ballast $(BALLAST) --tools $(TOOLS) --peft-python $(PEFT) $(if $(QUICK),--quick) $(if $(DTYPE),--dtype $(DTYPE)) \
 		$(if $(ROUNDS),--rounds $(ROUNDS)) $(if $(ONLY),--only $(ONLY))
 
 study:
 	@$(CARGO) build --release --locked -p ballast-cli
-	@bench/study/study.py --ballast $(BALLAST) $(if $(MODEL),--model $(MODEL)) $(if $(PROMPTS),--prompts $(PROMPTS)) \
+	@bench/study/study.py --ballast $(TARGET_DIR)/release/ballast $(if $(MODEL),--model $(MODEL)) $(if $(PROMPTS),--prompts $(PROMPTS)) \
 		$(if $(RESULTS),--out $(RESULTS)) $(if $(ONLY),--only $(ONLY))
 
 test-study:
@@ -289,17 +290,17 @@ test-study:
 
 gemm:
 	@$(GEMM_BUILD)
-	@$(TARGET_DIR)/release/examples/gemm $(ISA)
+	@$(TOOLS)/examples/gemm $(ISA)
 
 growth:
-	@$(CARGO) build --release --locked -p ballast-cli
+	@$(TOOLS_BUILD) --bin ballast
 	@bench/fetch-model.sh >&2
 	@bench/growth.py --ballast $(BALLAST) --peft-python $(PEFT) $(if $(DTYPE),--dtype $(DTYPE)) $(if $(ROUNDS),--rounds $(ROUNDS)) \
 		$(if $(PLOT),--plot $(PLOT))
 
 adapter-check:
 	$(TOOLS_BUILD)
-	$(PEFT) scripts/check_adapter_in_peft.py --dump-logits $(TARGET_DIR)/release/dump_logits $(RUN)/adapter
+	$(PEFT) scripts/check_adapter_in_peft.py --dump-logits $(TOOLS)/dump_logits $(RUN)/adapter
 	$(PEFT) scripts/check_adapter_commands.py --ballast $(BALLAST) $(RUN)/adapter
 
 gguf-check:
@@ -308,7 +309,7 @@ gguf-check:
 
 model-check:
 	$(TOOLS_BUILD)
-	$(PEFT) scripts/check_model_in_transformers.py --dump-logits $(TARGET_DIR)/release/dump_logits $(MODEL)
+	$(PEFT) scripts/check_model_in_transformers.py --dump-logits $(TOOLS)/dump_logits $(MODEL)
 
 peft-env:
 	bench/make-peft-env.sh

@@ -16,6 +16,7 @@ from processes import family
 from report import report
 from trainers import ROOT, variables
 
+MODEL = "hf:HuggingFaceTB/SmolLM2-135M-Instruct"
 ROWS = ROOT / "examples/data/gsm8k-train-400.jsonl"
 RUN_FILE = """
 data = { train = "single.jsonl", template = "chatml" }
@@ -56,7 +57,7 @@ def processor_seconds(pid):
 
 def cheapest_step(binary, steps, settings):
     """Its processor seconds and its tokens."""
-    environment = {**os.environ, **variables({"run.dir": "run", "cluster.threads": 1, **settings})}
+    environment = {**os.environ, **variables({"run.dir": "run", "model.source": MODEL, "cluster.threads": 1, **settings})}
     said: list[str] = []
     times: list[float] = []
     with tempfile.TemporaryDirectory() as scratch:

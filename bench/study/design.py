@@ -58,6 +58,7 @@ METHODS = {
     "constrained": Method("constrained SFT", {"train.objective": "constrained-sft"}),
     "replay": Method("replay, no anchor", {**REPLAY, "safety.anchor": 0}),
     "replay-mse": Method("replay, MSE anchor", {**REPLAY, "safety.anchor": 1, "safety.anchor_loss": "mse"}),
+    "replay-kl": Method("replay, KL anchor", {**REPLAY, "safety.anchor": 1, "safety.anchor_loss": "kl"}),
 }
 # From the plain adapter towards the base model: what every method must beat, because it costs nothing.
 CURVE = ["plain", *(f"scaled-{scale}" for scale in SCALES)]
