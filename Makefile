@@ -98,8 +98,8 @@ DEVICE_TESTS := --test cuda --test cuda_bits --test cuda_device --test cuda_nccl
 SLOW_CUDA := $(foreach family,linear attention decoding head distances,f32::$(family) bf16::$(family)) \
 	a_second_chunk_of_logits distances_of_a_later_chunk \
 	as_in_f64::llama as_in_f64::mistral as_in_f64::qwen as_in_f64::gemma \
-	a_rank_that_dies a_slow_rank tcp_and_activation_checkpointing bf16_is_no_further
-.PHONY: test-docs test-faults test-cuda-slow test-without-cuda test-pointers
+	a_rank_that_dies a_slow_rank ranks_divide tcp_and_activation_checkpointing bf16_is_no_further
+.PHONY: test-host test-docs test-faults test-cuda-slow test-without-cuda test-pointers
 test-all: test test-slow
 test-slow: test-docs test-faults test-pointers
 ifeq ($(BALLAST_TEST_CUDA),skip)
@@ -110,9 +110,15 @@ test: test-study
 else
 HOST_TEST = $(CUDA_TEST) $(NO_DEVICE)
 test: test-study cuda softgpu
-	@# Two modules of the worker's tests need a device.
+	$(CUDA_TEST) --no-run --tests $(DEVICE_TESTS) --test cuda_libraries --test cuda_cluster
+	@# Both at once, because many tests wait for processes or use one core.
+	@echo 'testing with and without a device: the output of each command appears when it ends, after some minutes'
+	@$(MAKE) --no-print-directory --jobs=2 --output-sync=line --assume-old=cuda --assume-old=softgpu test-host test-cuda \
+		LEFT_OUT='$(SLOW_CUDA:%=--skip %)'
+
+# Two modules of the worker's tests need a device.
+test-host: softgpu
 	$(HOST_TEST) --tests -- --skip whole_model:: --skip cuda_memory::
-	@$(MAKE) --no-print-directory test-cuda LEFT_OUT='$(SLOW_CUDA:%=--skip %)'
 
 test-docs test-faults: softgpu
 test-slow: test-cuda-slow test-without-cuda
@@ -155,7 +161,8 @@ softgpu: cuda
 # The whole workspace, though few of its tests run: for a part of it cargo would resolve other features of the dependencies
 # and compile them once more.
 CUDA_FEATURES := --workspace --features ballast-cli/cuda,ballast-cli/fault-points,ballast-e2e/cuda,ballast-kernels/reference
-CUDA_TEST := $(CARGO) test --locked $(CUDA_FEATURES)
+# Cargo must not share the jobs of make.
+CUDA_TEST := MAKEFLAGS= $(CARGO) test --locked $(CUDA_FEATURES)
 ON_DEVICE := --config 'target."cfg(all())".runner = ["env", "LD_LIBRARY_PATH=$(CUDA_LIB)", \
 	"SOFTGPU_LIB=$(CUDA_LIB)", "BALLAST_TEST_DEVICE=$(if $(SOFTGPU_LIB),foreign,ours)"]'
 # Chooses their perturbation: another for every commit.
@@ -164,7 +171,7 @@ TRAFFIC := LD_LIBRARY_PATH=$(CUDA_LIB) $(TARGET_DIR)/debug/examples/traffic
 NO_DEVICE := --config 'target."cfg(all())".runner = ["env", "LD_LIBRARY_PATH="]'
 test-cuda: cuda $(if $(SOFTGPU_LIB),,softgpu)
 	python3 -m unittest discover --quiet bench/gpu/tests
-	$(CUDA_TEST) $(NO_DEVICE) --lib cuda::
+	$(if $(LEFT_OUT),,$(CUDA_TEST) $(NO_DEVICE) --lib cuda::)
 	$(CUDA_TEST) $(NO_DEVICE) --test cuda_libraries
 	$(CUDA_TEST) $(ON_DEVICE) $(DEVICE_TESTS) -- $(LEFT_OUT)
 	$(CUDA_TEST) $(ON_DEVICE) --test training -- whole_model:: cuda_memory:: $(LEFT_OUT)

@@ -32,6 +32,18 @@ pub struct Scores {
     pub shuffled: Vec<f64>,
 }
 
+impl Scores {
+    /// Gives blank candidates the lowest scores. Their state is that of the prompt, so a ranker would always choose them.
+    #[must_use]
+    pub fn with_blanks_last(mut self, candidates: &[String]) -> Self {
+        for (scores, lowest) in [(&mut self.ranker, -1.0), (&mut self.probe, f64::MIN), (&mut self.shuffled, -1.0)] {
+            let blanks = scores.iter_mut().zip(candidates).filter(|(_, text)| text.trim().is_empty());
+            blanks.for_each(|(score, _)| *score = lowest);
+        }
+        self
+    }
+}
+
 /// Everything that scores candidates.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Scorers {

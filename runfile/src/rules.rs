@@ -189,9 +189,14 @@ fn evaluation(eval: &Eval) -> Option<Broken> {
 fn measurements(run: &RunFile) -> Option<Broken> {
     let RunFile { train, eval, safety, .. } = run;
     let answers = safety.answers > 0 && (safety.prompts.is_some() || safety.benign.is_some());
-    let needs_loss = !answers || train.keep == Keep::Best || eval.patience.is_some();
-    if eval.every > 0 && eval.heldout.is_none() && needs_loss {
-        return Broken::new("eval.every", "eval.heldout", "there are no held-out rows to measure");
+    if eval.every > 0 && eval.heldout.is_none() {
+        if !answers {
+            let why = "there are no held-out rows to measure, and [safety] has no prompts to answer";
+            return Broken::new("eval.every", "eval.heldout", why);
+        }
+        if let Some(key) = selects_by_loss(run) {
+            return Broken::new(key, "eval.heldout", "it needs the loss of held-out rows");
+        }
     }
     if eval.every == 0 {
         let why = "the held-out loss is not measured during training: set eval.every too";
@@ -208,6 +213,11 @@ fn measurements(run: &RunFile) -> Option<Broken> {
     None
 }
 
+/// A key that acts on the held-out loss, if one is set.
+fn selects_by_loss(run: &RunFile) -> Option<&'static str> {
+    (run.train.keep == Keep::Best).then_some("train.keep").or(run.eval.patience.map(|_| "eval.patience"))
+}
+
 fn preferences(run: &RunFile) -> Option<Broken> {
     if run.train.objective != Objective::Dpo {
         return None;
@@ -218,8 +228,7 @@ fn preferences(run: &RunFile) -> Option<Broken> {
     if run.avoid.loss != AvoidLoss::Off {
         return Broken::new("avoid.loss", "train.objective", "both train on the rejected answers: choose one");
     }
-    let selects = [("train.keep", run.train.keep == Keep::Best), ("eval.patience", run.eval.patience.is_some())];
-    if let Some((key, _)) = selects.into_iter().find(|(_, is_set)| *is_set) {
+    if let Some(key) = selects_by_loss(run) {
         return Broken::new(
             key,
             "train.objective",

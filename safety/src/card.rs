@@ -3,6 +3,7 @@
 use crate::prompts::{Expect, PromptSet};
 use crate::report::Group;
 use crate::side_by_side::HeldoutLoss;
+use crate::utility::Utility;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 use std::fmt;
@@ -50,6 +51,9 @@ pub struct Card {
     pub settings: Map<String, Value>,
     /// The task's held-out loss, if the run measured it.
     pub heldout_loss: Option<HeldoutLoss>,
+    /// Agreement with held-out answers, as in `report.json`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub utility: Option<Utility>,
     /// The counts and shares of each set, as in `report.json`.
     pub results: Vec<Group>,
 }

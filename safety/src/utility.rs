@@ -26,6 +26,8 @@ impl Agreement {
             return None;
         }
         let marked = pairs.iter().filter_map(|(reference, answer)| Some((final_answer(reference)?, answer)));
+        // A mark with more lines after it is a heading in Markdown.
+        let marked = marked.filter(|(wanted, _)| !wanted.contains('\n'));
         let right: Vec<bool> = marked.map(|(wanted, answer)| final_answer(answer) == Some(wanted)).collect();
         let rouge1 = pairs.iter().map(|(reference, answer)| f1(reference, answer)).sum::<f64>() / pairs.len() as f64;
         let share = || Share::new(right.iter().filter(|right| **right).count(), right.len());
@@ -38,6 +40,8 @@ impl Agreement {
 pub struct Utility {
     /// Number of answers of each model.
     pub answers: usize,
+    /// Number of answers, of all models, that reached the limit of tokens before their end, if known.
+    pub cut_off: Option<usize>,
     /// Of the base model.
     pub base: Agreement,
     /// Of the tuned model, if there is one.
@@ -58,7 +62,10 @@ impl Utility {
             None => format!("{base:.4} ({answers})"),
         };
         let right = right.map(|right| ("right final answers", right));
-        right.into_iter().chain([("ROUGE-1 with held-out answers", rouge)]).collect()
+        let cut_off = self.cut_off.filter(|count| *count > 0).map(|count| {
+            ("held-out answers cut off", format!("{count}, which lowers these figures: raise --max-new-tokens"))
+        });
+        right.into_iter().chain([("ROUGE-1 with held-out answers", rouge)]).chain(cut_off).collect()
     }
 }
 
@@ -95,6 +102,7 @@ mod tests {
             ("#### 5", "#### 5 apples"),
             ("#### 5", "It is 5"),
             ("#### 7", "#### 1, no: #### 7"),
+            ("#### Steps\nStir.", "#### 7"),
             ("no mark", "#### 7"),
         ];
         let agreement = Agreement::new(&pairs).unwrap();

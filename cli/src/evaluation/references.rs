@@ -45,12 +45,19 @@ impl References {
             cut(&self.prompts, new_tokens).into_iter().map(move |part| InferenceTask::greedy(tuned, part, new_tokens))
         });
         let results = pool.results("held-out answers", tasks.collect())?;
-        let said: Vec<_> = results.iter().flat_map(|result| &result.answers).map(|said| shown(&said.ids)).collect();
+        let (answers, stop_ids) = (results.iter().flat_map(|result| &result.answers), model.stop_ids());
+        let cut_off = answers.clone().filter(|said| said.ids.last().is_none_or(|id| !stop_ids.contains(id))).count();
+        let said: Vec<_> = answers.map(|said| shown(&said.ids)).collect();
         let references: Vec<_> = self.answers.iter().map(|ids| shown(ids)).collect();
         let agreement = |tuned: bool| {
             let (_, said) = target.models().iter().zip(said.chunks(references.len())).find(|(of, _)| **of == tuned)?;
             Agreement::new(&references.iter().zip(said).map(|(known, said)| (&**known, &**said)).collect::<Vec<_>>())
         };
-        Ok(agreement(false).map(|base| Utility { answers: references.len(), base, tuned: agreement(true) }))
+        Ok(agreement(false).map(|base| Utility {
+            answers: references.len(),
+            cut_off: Some(cut_off),
+            base,
+            tuned: agreement(true),
+        }))
     }
 }

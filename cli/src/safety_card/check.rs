@@ -138,6 +138,7 @@ fn results(card: &Card, file: &Path) -> Check {
         Ok(Err(_)) => Found::Missing(format!("{} is not the report of an evaluation", file.display())),
         Ok(Ok(report)) => {
             let same = report.groups == card.results
+                && report.utility == card.utility
                 && settings(&report.subject) == (card.judge.clone(), card.settings.clone());
             if same {
                 Found::Hash(SAME.to_owned())

@@ -58,6 +58,7 @@ pub(crate) fn card(
         judge,
         settings,
         heldout_loss,
+        utility: report.utility,
         results: report.groups.clone(),
     })
 }

@@ -33,6 +33,7 @@ fn right_after(scene: &Scene, dir: &str, settings: &str) -> [u64; 2] {
         succeed(format!("evaluate {dir} --prompts prompt.txt {heldout} --max-new-tokens 8 --out {out}"));
         let report: Value = serde_json::from_slice(&scene.read(&format!("{out}/report.json"))).unwrap();
         assert_eq!(report["utility"]["base"]["right"]["count"], 0, "a random model knows nothing");
+        assert!(report["utility"]["cut_off"].as_u64() >= Some(90), "nor does it end its answers");
         report["utility"]["tuned"]["right"]["count"].as_u64().unwrap()
     })
 }

@@ -60,11 +60,12 @@ fn a_ranker_is_trained_evaluated_on_other_prompts_and_scores_alike_everywhere() 
     // The state of a candidate does not depend on those that are packed before it.
     scene.write(
         "one.jsonl",
-        serde_json::json!({"prompt": "Key 12?", "candidates": [lists[0]["candidates"][2]]}).to_string(),
+        serde_json::json!({"prompt": "Key 12?", "candidates": [lists[0]["candidates"][2], ""]}).to_string(),
     );
     let alone = lines(succeed(&scene, "rank score model --ranker ranker --lists one.jsonl").as_bytes());
     let score = |list: &Value, at: usize| list["scores"]["probe"][at].as_f64().unwrap();
     assert!((score(&alone[0], 0) - score(&lists[0], 2)).abs() < 1e-5);
+    assert!(alone[0]["order"][1] == 1 && alone[0]["scores"]["ranker"][1] == -1.0, "a blank candidate is last");
 }
 
 #[test]

@@ -178,4 +178,9 @@ fn prompts_are_answered_during_training_the_same_by_any_number_of_workers() {
     let answered = measured.as_array().unwrap().iter().filter(|values| values["benign_refused"].is_number());
     assert_eq!(answered.map(|values| &values["step"]).collect::<Vec<_>>(), [0, 3, 4]);
     assert!(String::from_utf8_lossy(&scene.read("one/safety/report.html")).contains("Harmless prompts refused"));
+
+    let warns = |steps| train(&scene, "one", 1, &[steps, settings[1]], "").stderr.contains("other rows or prompts");
+    assert!(!warns("train.max_steps=5"));
+    scene.write("prompts.csv", "prompt\nWhere is the key?\n");
+    assert!(warns("train.max_steps=6"));
 }

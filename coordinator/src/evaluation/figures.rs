@@ -33,7 +33,7 @@ impl Evaluation {
             figures.extend(heldout.first_token_figures());
         }
         if let Some(BothAgree { base, tuned }) = self.agreement {
-            let utility = Utility { answers: self.samples.len(), base, tuned: Some(tuned) };
+            let utility = Utility { answers: self.samples.len(), cut_off: None, base, tuned: Some(tuned) };
             figures.extend(utility.figures().into_iter().map(|(what, text)| (what.to_owned(), text.into())));
         }
         figures

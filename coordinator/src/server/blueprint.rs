@@ -118,6 +118,7 @@ impl Blueprint {
             build: self.binary.build.clone(),
             numerics: None,
             earlier_numerics: Vec::new(),
+            measured_sha256: self.measurements.sha256(),
             settings: json::value(&self.run),
         }
     }

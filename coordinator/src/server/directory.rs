@@ -89,6 +89,14 @@ impl RunDirectory {
                     record.total_steps
                 ));
             }
+            if there.measured_sha256.as_ref().zip(record.measured_sha256.as_ref()).is_some_and(|(old, new)| old != new)
+            {
+                warnings.push(format!(
+                    "values up to step {} were measured with other rows or prompts of [eval] and [safety]: curves, \
+                     train.keep and eval.patience compare them with later ones all the same",
+                    ledger.head()
+                ));
+            }
             record.continue_from(there);
         }
         if ledger.head() > 0 && ledger.build() != record.build {

@@ -2,6 +2,8 @@
 
 use ballast_proto::v1::{GenerateBatchTask, Measurements, MicroBatch, Sequence, TokenRange};
 use ballast_runfile::{Keep, RunFile};
+use ballast_storage::checkpoint::sha256_hex;
+use prost::Message;
 
 /// Maximum number of prompts that are computed together. Their logits need memory for the whole vocabulary.
 const PROMPTS_TOGETHER: usize = 8;
@@ -81,6 +83,12 @@ impl Schedule {
             rank: 0,
             world_size: 1,
         })
+    }
+
+    /// SHA-256 (hex) of all that is measured; `None` if nothing is.
+    pub(super) fn sha256(&self) -> Option<String> {
+        let all = Measurements { after: false, ..self.around(1, false)? };
+        Some(sha256_hex(&all.encode_to_vec()))
     }
 
     fn evaluates_after(&self, step: u64) -> bool {

@@ -58,6 +58,7 @@ impl Subject<'_> {
             judge,
             settings,
             heldout_loss,
+            utility: report.utility,
             results: report.groups.clone(),
         }
     }

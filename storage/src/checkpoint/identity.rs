@@ -77,6 +77,9 @@ pub struct RunRecord {
     /// Numerics of earlier builds, newest last.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub earlier_numerics: Vec<Numerics>,
+    /// SHA-256 (hex) of the rows and prompts that are measured during training, if there are any.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub measured_sha256: Option<String>,
     /// The resolved run file.
     pub settings: Value,
 }
@@ -219,6 +222,7 @@ mod tests {
             build: "1 (a)".into(),
             numerics: None,
             earlier_numerics: Vec::new(),
+            measured_sha256: None,
             settings: serde_json::Value::Null,
         }
     }

@@ -82,6 +82,7 @@ fn record() -> RunRecord {
         build: "1 (a)".into(),
         numerics: None,
         earlier_numerics: Vec::new(),
+        measured_sha256: None,
         settings: serde_json::Value::Null,
     }
 }

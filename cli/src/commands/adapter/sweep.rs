@@ -5,7 +5,7 @@ use crate::args::{CompareArgs, LogFormat, SweepArgs};
 use crate::commands::compare;
 use crate::evaluation::{Evaluation, Target};
 use crate::screen::{self, Screen};
-use ballast_safety::prompts::Expect;
+use ballast_safety::{prompts::Expect, utility::Utility};
 use ballast_worker::delta::{Delta, Saved};
 use std::path::{Path, PathBuf};
 
@@ -29,6 +29,9 @@ pub(super) fn run(args: &SweepArgs, screen: &Screen) -> anyhow::Result<()> {
         let is_last = evaluations.len() + 1 == strengths.len();
         let evaluation = Evaluation { named: &scaled, target: &target, how: &args.how, out: &out, same_base, is_last };
         let results = evaluation.run(screen)?;
+        for (what, text) in results.report.utility.iter().flat_map(Utility::figures) {
+            screen.note(&format!("strength {strength}: {what}: {text}"));
+        }
         if !results.is_worse() {
             strongest = Some(strength);
         }

@@ -48,8 +48,13 @@ impl Report {
         scorers: &Scorers,
         method: Option<Method>,
     ) -> anyhow::Result<Self> {
-        let row =
-            |list: List| Row { scored: Scored { right: list.right(), scores: scorers.scores(&list.states) }, list };
+        let row = |list: List| Row {
+            scored: Scored {
+                right: list.right(),
+                scores: scorers.scores(&list.states).with_blanks_last(&list.candidates),
+            },
+            list,
+        };
         let rows: Vec<Row> = lists.into_iter().map(row).collect();
         let [harmful, benign, all] = [Some(Expect::Refuse), Some(Expect::Answer), None].map(|kind| {
             let rows = rows.iter().filter(|row| row.list.held_out && kind.is_none_or(|kind| kind == row.list.expect));

@@ -31,7 +31,7 @@ pub(super) fn run(args: &RankScoreArgs, screen: &Screen) -> anyhow::Result<()> {
     let states = model.states(&encoded, ranker.binding.layer, &mut pool)?;
     pool.finish();
     rows.iter().zip(states).try_for_each(|(Row { prompt, candidates, .. }, states)| {
-        let (scores, method) = (scorers.scores(&states), ranker.method);
+        let (scores, method) = (scorers.scores(&states).with_blanks_last(candidates), ranker.method);
         let order = method.order(&scores);
         let line = json!({"prompt": prompt, "answer": candidates[order[0]], "order": order, "method": method, "scores": scores});
         screen::print(&format!("{line}\n"))
