@@ -110,7 +110,8 @@ test: test-study
 else
 HOST_TEST = $(CUDA_TEST) $(NO_DEVICE)
 test: test-study cuda softgpu
-	$(CUDA_TEST) --no-run --tests $(DEVICE_TESTS) --test cuda_libraries --test cuda_cluster
+	$(CUDA_TEST) --no-run --tests
+	$(CUDA_TEST) --no-run $(DEVICE_TESTS) --test cuda_libraries --test cuda_cluster
 	@# Both at once, because many tests wait for processes or use one core.
 	@echo 'testing with and without a device: the output of each command appears when it ends, after some minutes'
 	@$(MAKE) --no-print-directory --jobs=2 --output-sync=line --assume-old=cuda --assume-old=softgpu test-host test-cuda \
