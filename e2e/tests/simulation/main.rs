@@ -20,19 +20,40 @@ mod worker;
 
 use cluster::Cluster;
 use counts::EventCounts;
+use libtest_mimic::{Arguments, Trial};
+use mad_turmoil::time::SimClocksGuard;
 use std::env;
+use std::process::ExitCode;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::time::{Duration, Instant};
+
+fn main() -> ExitCode {
+    // `h2` reads the clock of the standard library to forget streams that were reset.
+    let _clocks = SimClocksGuard::init();
+    invariants::record_panics();
+    let tests = vec![
+        test("clusters_complete_whatever_happens_on_the_way", clusters_complete_whatever_happens_on_the_way),
+        test("a_seed_always_gives_the_same_events", a_seed_always_gives_the_same_events),
+        test("libraries_read_the_simulated_clock", libraries_read_the_simulated_clock),
+    ];
+    libtest_mimic::run(&Arguments::from_args(), tests).exit_code()
+}
+
+fn test(name: &str, run: fn()) -> Trial {
+    Trial::test(name, move || {
+        run();
+        Ok(())
+    })
+}
 
 fn number(name: &str, or: u64) -> u64 {
     env::var(name).map_or(or, |text| text.parse().unwrap_or_else(|e| panic!("{name}={text}: {e}")))
 }
 
 /// Simulates `BALLAST_SIMULATED_CLUSTERS` clusters, with seeds from `BALLAST_SIMULATION_SEED` on. Failures are printed with their seed.
-#[test]
 fn clusters_complete_whatever_happens_on_the_way() {
     let (runs, first) = (number("BALLAST_SIMULATED_CLUSTERS", 20), number("BALLAST_SIMULATION_SEED", 1));
     println!("BALLAST_SIMULATION_SEED={first} BALLAST_SIMULATED_CLUSTERS={runs}");
-    invariants::record_panics();
     let (next, expected, violations) = (AtomicU64::new(first), Cluster::run_without_faults(), AtomicUsize::new(0));
     let run = || {
         let mut all = EventCounts::default();
@@ -64,13 +85,22 @@ fn clusters_complete_whatever_happens_on_the_way() {
 }
 
 /// The same seed gives the same events, to the millisecond and the number of generations.
-#[test]
 fn a_seed_always_gives_the_same_events() {
-    invariants::record_panics();
     let expected = Cluster::run_without_faults();
     let first = number("BALLAST_SIMULATION_SEED", 1);
     for seed in first..first + 5 {
         let [once, again] = [(); 2].map(|()| Cluster::new(seed, &expected).run().unwrap());
         assert_eq!(once, again, "BALLAST_SIMULATION_SEED={seed}");
     }
+}
+
+fn libraries_read_the_simulated_clock() {
+    let mut sim = turmoil::Builder::new().build();
+    sim.client("library", async {
+        let start = Instant::now();
+        tokio::time::sleep(Duration::from_secs(3)).await;
+        assert_eq!(start.elapsed(), Duration::from_secs(3));
+        Ok(())
+    });
+    sim.run().unwrap();
 }
