@@ -101,6 +101,7 @@ SLOW_CUDA := $(foreach family,linear attention decoding head distances,f32::$(fa
 	a_rank_that_dies a_slow_rank ranks_divide tcp_and_activation_checkpointing bf16_is_no_further
 .PHONY: test-host test-docs test-faults test-cuda-slow test-without-cuda test-pointers
 test-all: test test-slow
+# .ci/run lists the same parts.
 test-slow: test-docs test-faults test-pointers
 ifeq ($(BALLAST_TEST_CUDA),skip)
 HOST_TEST = $(CARGO) test --locked --workspace --features ballast-cli/fault-points
