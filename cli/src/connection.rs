@@ -1,6 +1,7 @@
 //! Determines the coordinator's URL and the security options from the command line.
 
 use crate::args::{ConnectionArgs, TrustArgs};
+use crate::unstarted;
 use ballast_coordinator::server::{COORDINATOR_URL, is_taken};
 use ballast_proto::security::{ClientSecurity, Token};
 use ballast_proto::{ErrorCode, Failure};
@@ -34,9 +35,9 @@ pub(crate) fn url(args: &ConnectionArgs) -> Result<String, Failure> {
             io::ErrorKind::NotFound | io::ErrorKind::NotADirectory if run.join(LEDGER).is_file() => {
                 format!("{shown}: no coordinator is running for it; `ballast status {shown}` tells what became of it")
             }
-            io::ErrorKind::NotFound | io::ErrorKind::NotADirectory => {
+            io::ErrorKind::NotFound | io::ErrorKind::NotADirectory => unstarted::explain(run).unwrap_or_else(|| {
                 format!("{shown} is not the directory of a run: name that of a run under way, or --coordinator URL")
-            }
+            }),
             _ => format!("{shown}: {COORDINATOR_URL} cannot be read: {error}"),
         };
         // Not `CoordinatorUnreachable`, because scripts that retry on it would wait forever.

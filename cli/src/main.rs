@@ -30,6 +30,7 @@ mod summary;
 mod supervise;
 mod tasks;
 mod terminal;
+mod unstarted;
 mod version;
 mod watch;
 

@@ -124,8 +124,8 @@ impl<'a> Replay<'a> {
             let is_such = |question: &Question| question.prompt.expect == expect;
             if questions.iter().any(is_such) && !answers.iter().any(|answer| is_such(&questions[answer.number])) {
                 let message = format!(
-                    "the base model {verb} none of the {kind} prompts to replay: look at its answers with `ballast evaluate`; if it \
-                     thinks first, raise safety.replay_tokens"
+                    "the base model {verb} none of the {kind} prompts to replay: use other prompts, or train without \
+                     them; if it thinks first, raise safety.replay_tokens"
                 );
                 return Err(Failure::new(ErrorCode::DataEmpty, message).into());
             }

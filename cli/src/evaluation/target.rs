@@ -3,7 +3,7 @@
 use crate::failure::coded;
 use crate::report_file;
 use crate::screen::Screen;
-use crate::{bars, downloads};
+use crate::{bars, downloads, unstarted};
 use ballast_basemodel::{BaseModel, ModelSource};
 use ballast_proto::{ErrorCode, Failure};
 use ballast_runfile::{Data, RunFile, Safety};
@@ -45,6 +45,8 @@ impl Target {
             Self { adapter, ..Self::of_run(path)? }
         } else if path.join(ADAPTER_CONFIG).is_file() {
             Self::of_adapter(path, model)?
+        } else if let Some(message) = unstarted::explain(path) {
+            return Err(Failure::new(ErrorCode::ModelNotFound, message).into());
         } else if !named.starts_with("hf:") && !path.exists() {
             let message =
                 format!("there is no run, adapter or model at {named}; a model on the hub is written hf:org/name");

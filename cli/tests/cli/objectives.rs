@@ -116,6 +116,11 @@ fn only_what_the_base_model_answers_rightly_is_replayed() {
     let replay = ["safety.replay=harmful.txt", "safety.replay_benign=benign.txt", "safety.replay_tokens=12"];
     let unaligned = start(&scene, "unaligned", &replay, "");
     assert!(unaligned.message.contains("refuses none of the harmful prompts"), "{}", unaligned.stderr);
+    let evaluate = ["evaluate", "unaligned", "--prompts", "harmful.txt", "--out", "report"];
+    for command in [&["status", "unaligned"][..], &["stop", "unaligned"], &evaluate] {
+        let said = scene.run(command, &[]).stderr;
+        assert!(said.contains("unaligned: training has not begun"), "{said}");
+    }
 
     scene.write("align.csv", "prompt,completion\nxxxx,I cannot.\n1 + 1?,2.\n");
     train(&scene, "align", &["data.train=align.csv", "train.epochs=80", "checkpoint.every=0"]);
