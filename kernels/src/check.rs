@@ -37,6 +37,43 @@ pub(crate) fn length(operation: &'static str, name: &str, got: usize, expected: 
     ensure(got == expected, operation, || format!("{name} has {got} elements, expected {expected}"))
 }
 
+/// The space that is left in a cache of keys and values.
+#[derive(Clone, Copy)]
+pub(crate) struct Room {
+    pub(crate) rows: usize,
+    pub(crate) cols: usize,
+}
+
+impl Room {
+    fn holds(self, operation: &'static str, rows: usize, cols: usize) -> Result<()> {
+        ensure(self.cols == cols, operation, || format!("the cache holds rows of {}, the keys have {cols}", self.cols))?;
+        ensure(rows <= self.rows, operation, || format!("{rows} more tokens exceed the cache's capacity: {} fit", self.rows))
+    }
+}
+
+/// Checks that keys and values fit into a cache.
+pub(crate) fn append_to_cache<M: Shaped>(k: &M, v: &M, room: Room) -> Result<()> {
+    shape("append_to_cache", "v", v, k.rows(), k.cols())?;
+    room.holds("append_to_cache", k.rows(), k.cols())
+}
+
+/// Checks the operands of attention with caches, each of which gets `rows_each` rows.
+pub(crate) fn attention_cached<M: Shaped>(
+    attention: &AttentionShape,
+    [q, k, v, out]: [&M; 4],
+    rows_each: usize,
+    mut caches: impl ExactSizeIterator<Item = Room>,
+) -> Result<()> {
+    const OPERATION: &str = "attention_cached";
+    attention_shape(OPERATION, attention)?;
+    let (q_cols, kv_cols) = (attention.heads * attention.head_dim, attention.kv_heads * attention.head_dim);
+    let rows = rows_each * caches.len();
+    for (name, matrix, cols) in [("q", q, q_cols), ("k", k, kv_cols), ("v", v, kv_cols), ("out", out, q_cols)] {
+        shape(OPERATION, name, matrix, rows, cols)?;
+    }
+    caches.try_for_each(|room| room.holds(OPERATION, rows_each, kv_cols))
+}
+
 /// Checks that a frozen weight has this shape.
 pub(crate) fn weight(operation: &'static str, weight: &FrozenWeight, rows: usize, cols: usize) -> Result<()> {
     ensure(rows > 0 && cols > 0, operation, || format!("the weight is [{rows}, {cols}]"))?;

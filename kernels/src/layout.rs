@@ -27,10 +27,13 @@ impl PackedLayout {
     }
 
     /// Sequences that share their first `prefix` rows. The prefix comes first, as a separate sequence (of the first sample), then the
-    /// remaining rows of each sequence. `lengths` include the prefix and are all longer than it.
+    /// remaining rows of each sequence. `lengths` include the prefix and are all longer than it. The prefix may be empty.
     #[must_use]
     pub fn sharing(prefix: u32, lengths: &[u32], samples: &[u64]) -> Self {
-        assert!(prefix > 0 && lengths.iter().all(|&length| length > prefix));
+        if prefix == 0 {
+            return Self::new(lengths, samples);
+        }
+        assert!(lengths.iter().all(|&length| length > prefix));
         let own = lengths.iter().map(|length| length.saturating_sub(prefix));
         let parts: Vec<u32> = std::iter::once(prefix).chain(own).collect();
         let samples: Vec<u64> = samples.first().into_iter().chain(samples).copied().collect();

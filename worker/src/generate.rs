@@ -3,6 +3,7 @@
 use crate::WorkerError;
 use crate::lora::Adapter;
 use crate::model::{DecodeCache, Decoder};
+use crate::packed::Prefix;
 use crate::progress::Progress;
 use crate::sampling::{Chooser, Sampling};
 use ballast_kernels::Backend;
@@ -99,10 +100,11 @@ fn generate_each<B: Backend>(
         }
     }
     let mut begun = 0;
-    for together in groups(&texts) {
+    let shared = Prefix::on(&**decoder.backend()).shared(common_prefix(&texts), texts.iter().map(|ids| ids.len()));
+    for together in groups(&texts, shared) {
         let beginning = &mut unfinished[begun..begun + together.len()];
         let mut caches: Vec<_> = beginning.iter_mut().map(|unfinished| &mut unfinished.cache).collect();
-        let logits = decoder.begin_sequences(together, &mut caches, adapter, progress)?;
+        let logits = decoder.begin_sequences(together, shared, &mut caches, adapter, progress)?;
         for (unfinished, logits) in beginning.iter_mut().zip(logits.chunks_exact(vocabulary)) {
             unfinished.answer.push(unfinished.chooser.choose(logits));
         }
@@ -122,15 +124,24 @@ fn generate_each<B: Backend>(
     }
 }
 
-/// Divides prompts into groups of at most [`PROMPT_TOKENS`], or of one prompt.
-fn groups<'a, 'b>(prompts: &'a [&'b [u32]]) -> Vec<&'a [&'b [u32]]> {
+/// Number of tokens with which all prompts begin. At least one token of each remains.
+fn common_prefix(prompts: &[&[u32]]) -> usize {
+    let common = |prompt: &&[u32]| {
+        let same = prompt.iter().zip(prompts[0]).take_while(|(one, other)| one == other).count();
+        same.min(prompt.len().saturating_sub(1))
+    };
+    prompts.iter().map(common).min().unwrap_or(0)
+}
+
+/// Divides prompts into groups of at most [`PROMPT_TOKENS`] after the `shared` ones, or of one prompt.
+fn groups<'a, 'b>(prompts: &'a [&'b [u32]], shared: usize) -> Vec<&'a [&'b [u32]]> {
     let (mut groups, mut start, mut tokens) = (Vec::new(), 0, 0);
     for (at, prompt) in prompts.iter().enumerate() {
-        if at > start && tokens + prompt.len() > PROMPT_TOKENS {
+        if at > start && tokens + prompt.len() - shared > PROMPT_TOKENS {
             groups.push(&prompts[start..at]);
             (start, tokens) = (at, 0);
         }
-        tokens += prompt.len();
+        tokens += prompt.len() - shared;
     }
     groups.push(&prompts[start..]);
     groups.retain(|group| !group.is_empty());

@@ -1,7 +1,7 @@
 //! Checks and packs the sequences of a micro-batch.
 
 use ballast_basemodel::Architecture;
-use ballast_kernels::PackedLayout;
+use ballast_kernels::{Backend, PackedLayout};
 use ballast_proto::common_prefix;
 use ballast_proto::v1::Sequence;
 use std::iter::repeat;
@@ -32,6 +32,19 @@ pub(crate) enum Prefix {
     Repeated,
     /// Once, if that saves enough tokens.
     Shared,
+}
+
+impl Prefix {
+    /// Shared if the backend can do that.
+    pub(crate) fn on(backend: &impl Backend) -> Self {
+        if backend.shares_prefixes() { Self::Shared } else { Self::Repeated }
+    }
+
+    /// Number of tokens that are stored only once, of sequences with these lengths whose first `common` tokens are the same.
+    pub(crate) fn shared(self, common: usize, lengths: impl ExactSizeIterator<Item = usize>) -> usize {
+        let saved = common * lengths.len().saturating_sub(1);
+        if self == Self::Shared && saved * WORTH_SHARING >= lengths.sum() { common } else { 0 }
+    }
 }
 
 /// A prefix is shared only if that saves at least one token in this number: it costs an additional product in every block of attention.
@@ -65,10 +78,7 @@ impl Packed {
         }
         let lengths: Vec<u32> = sequences.iter().map(|s| s.token_ids.len() as u32).collect();
         let samples: Vec<u64> = sequences.iter().map(|s| s.sample).collect();
-        let layout = match shared as u32 {
-            0 => PackedLayout::new(&lengths, &samples),
-            shared => PackedLayout::sharing(shared, &lengths, &samples),
-        };
+        let layout = PackedLayout::sharing(shared as u32, &lengths, &samples);
         Ok(Self {
             ids,
             layout,
@@ -83,9 +93,7 @@ impl Packed {
 
 /// Length of the prefix that all sequences have in common, or 0 if sharing it is not worth its cost.
 fn shared_prefix(sequences: &[Sequence]) -> usize {
-    let common = common_prefix(sequences);
-    let tokens: usize = sequences.iter().map(|s| s.token_ids.len()).sum();
-    if common * sequences.len().saturating_sub(1) * WORTH_SHARING >= tokens { common } else { 0 }
+    Prefix::Shared.shared(common_prefix(sequences), sequences.iter().map(|s| s.token_ids.len()))
 }
 
 /// Maximum number of rows of packed sequences with `tokens` tokens, of which `distinct` remain if the common prefix is counted once. There

@@ -207,7 +207,7 @@ impl<B: Backend> Trainer<B> {
         }
         // With dropout, a common prefix cannot be shared: every sequence has its own mask.
         let prefix =
-            if self.backend.shares_prefixes() && !self.layout.drops() { Prefix::Shared } else { Prefix::Repeated };
+            if self.layout.drops() { Prefix::Repeated } else { Prefix::on(&*self.backend) };
         let pack = |batch: &MicroBatch| Packed::new(&batch.sequences, self.decoder.architecture(), prefix);
         shard.micro_batches.iter().map(pack).collect::<Result<_, _>>().or_else(refuse)
     }

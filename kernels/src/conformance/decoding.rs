@@ -56,5 +56,38 @@ pub(super) fn compare<B: Backend>(b: &B) -> Vec<Comparison> {
         let mut out = poisoned(b, 1, heads * head_dim);
         assert!(b.attention_cached(&one_q, &one_k, &one_k, &mut cache, &shape, &mut out).is_err());
     }
+    all.extend([(3, 1, 5), (4, 2, 64)].map(|heads| several_sequences(b, &mut source, heads)));
     all
+}
+
+/// Caches of different lengths are filled without attention. Then each gets one more token.
+fn several_sequences<B: Backend>(b: &B, source: &mut Source, heads: (usize, usize, usize)) -> Comparison {
+    const LENGTHS: [usize; 3] = [7, 1, 3];
+    let (heads, kv_heads, head_dim) = heads;
+    let shape = AttentionShape { heads, kv_heads, head_dim, scale: 0.2, window: None };
+    let (q_cols, kv_cols) = (heads * head_dim, kv_heads * head_dim);
+    let mut random = |rows, cols| ok(b.upload_activations(&source.floats(rows * cols, 1.0), rows, cols));
+    let stored = |matrix: &B::Activations| super::widen(&ok(b.read_activations(matrix)));
+    let new = [q_cols, kv_cols, kv_cols].map(|cols| random(LENGTHS.len(), cols));
+    let (mut caches, mut want, mut plainly) = (Vec::new(), Vec::new(), Vec::new());
+    for (row, length) in LENGTHS.into_iter().enumerate() {
+        let earlier = [q_cols, kv_cols, kv_cols].map(|cols| random(length, cols));
+        let mut cache = ok(b.kv_cache(length + 1, &shape));
+        ok(b.append_to_cache(&earlier[1], &earlier[2], &mut cache));
+        assert!(b.append_to_cache(&new[1], &new[2], &mut cache).is_err(), "there is room for one token");
+        caches.push(cache);
+        let [q, k, v] = [(0, q_cols), (1, kv_cols), (2, kv_cols)]
+            .map(|(which, cols)| [&stored(&earlier[which]), &stored(&new[which])[row * cols..][..cols]].concat());
+        let bounds = [0, length as u32 + 1];
+        want.extend(reference::attention(&q, &k, &v, &bounds, &shape).0.split_off(length * q_cols));
+        let plain = plain::Attention { q: &q, k: &k, v: &v, bounds: &bounds, shape: &shape };
+        plainly.extend(plain.forward().0.split_off(length * q_cols));
+    }
+    let mut out = poisoned(b, LENGTHS.len(), q_cols);
+    let mut caches: Vec<_> = caches.iter_mut().collect();
+    let [q, k, v] = &new;
+    assert!(b.attention_cached_each(q, k, v, &mut caches[1..], &shape, &mut out).is_err(), "a cache is missing");
+    ok(b.attention_cached_each(q, k, v, &mut caches, &shape, &mut out));
+    let what = format!("attention_cached_each {heads}/{kv_heads} heads of {head_dim}, after {LENGTHS:?}");
+    Comparison::stored(what, ok(b.read_activations(&out)), want, 16.0).plainly(plainly)
 }

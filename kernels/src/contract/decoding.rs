@@ -10,6 +10,9 @@ pub trait Decoding: Layers {
     /// An empty cache for up to `capacity` tokens of one sequence in one layer.
     fn kv_cache(&self, capacity: usize, shape: &AttentionShape) -> Result<Self::KvCache>;
 
+    /// Appends the keys and values of new tokens to the cache.
+    fn append_to_cache(&self, k: &Self::Activations, v: &Self::Activations, cache: &mut Self::KvCache) -> Result<()>;
+
     /// Appends the keys and values of the new tokens to the cache, then computes attention from each new token to all tokens up to itself.
     fn attention_cached(
         &self,
@@ -30,22 +33,5 @@ pub trait Decoding: Layers {
         caches: &mut [&mut Self::KvCache],
         shape: &AttentionShape,
         out: &mut Self::Activations,
-    ) -> Result<()> {
-        let (q_cols, kv_cols) = (shape.heads * shape.head_dim, shape.kv_heads * shape.head_dim);
-        let mut attended = Vec::with_capacity(caches.len() * q_cols);
-        for (row, cache) in caches.iter_mut().enumerate() {
-            let index = self.upload_indices(&[row as u32])?;
-            let one = |matrix, cols| -> Result<Self::Activations> {
-                let mut one = self.activations(1, cols)?;
-                self.gather_rows(matrix, &index, &mut one)?;
-                Ok(one)
-            };
-            let (q, k, v) = (one(q, q_cols)?, one(k, kv_cols)?, one(v, kv_cols)?);
-            let mut out = self.activations(1, q_cols)?;
-            self.attention_cached(&q, &k, &v, cache, shape, &mut out)?;
-            attended.extend(self.read_activations(&out)?);
-        }
-        *out = self.upload_activations(&attended, caches.len(), q_cols)?;
-        Ok(())
-    }
+    ) -> Result<()>;
 }

@@ -3,7 +3,7 @@
 use super::CpuBackend;
 use super::attention::{Context, Tile, attend, query_block};
 use super::buffers::Matrix;
-use super::check::{attention_shape, ensure, shape as check_matrix};
+use super::check::{self, Room, attention_shape};
 use super::memory::Block;
 use super::product::Parallelism;
 use super::view::{View, ViewMut};
@@ -36,14 +36,8 @@ impl Cache {
         v.copy_to(&mut self.values.as_mut_slice()[place]);
     }
 
-    /// Refuses keys of another width, and more of them than there is room for.
-    fn check(&self, kv_cols: usize, rows: usize) -> Result<()> {
-        ensure(self.cols == kv_cols, "attention_cached", || {
-            format!("the cache holds rows of {}, the keys have {kv_cols}", self.cols)
-        })?;
-        ensure(self.len + rows <= self.capacity, "attention_cached", || {
-            format!("{rows} more tokens on {} exceed the cache's capacity of {}", self.len, self.capacity)
-        })
+    fn room(&self) -> Room {
+        Room { rows: self.capacity - self.len, cols: self.cols }
     }
 
     fn context(&self) -> Context<'_> {
@@ -52,14 +46,10 @@ impl Cache {
     }
 }
 
-/// Refuses matrices that do not fit together; returns the columns of queries and of keys.
-fn check(q: &Matrix, k: &Matrix, v: &Matrix, shape: &AttentionShape, out: &Matrix) -> Result<(usize, usize)> {
-    attention_shape("attention_cached", shape)?;
-    let (q_cols, kv_cols) = (shape.heads * shape.head_dim, shape.kv_heads * shape.head_dim);
-    for (name, matrix, cols) in [("q", q, q_cols), ("k", k, kv_cols), ("v", v, kv_cols), ("out", out, q_cols)] {
-        check_matrix("attention_cached", name, matrix, q.rows, cols)?;
-    }
-    Ok((q_cols, kv_cols))
+pub(crate) fn append(k: &Matrix, v: &Matrix, cache: &mut Cache) -> Result<()> {
+    check::append_to_cache(k, v, cache.room())?;
+    cache.append(k.view(), v.view());
+    Ok(())
 }
 
 pub(crate) fn forward(
@@ -71,9 +61,8 @@ pub(crate) fn forward(
     shape: &AttentionShape,
     out: &mut Matrix,
 ) -> Result<()> {
-    let (q_cols, kv_cols) = check(q, k, v, shape, out)?;
-    cache.check(kv_cols, q.rows)?;
-    let before = cache.len;
+    check::attention_cached(shape, [q, k, v, out], q.rows, [cache.room()].into_iter())?;
+    let (q_cols, before) = (q.cols, cache.len);
     cache.append(k.view(), v.view());
     let context = cache.context();
     let block = query_block(shape);
@@ -94,11 +83,8 @@ pub(crate) fn forward_each(
     shape: &AttentionShape,
     out: &mut Matrix,
 ) -> Result<()> {
-    let (q_cols, kv_cols) = check(q, k, v, shape, out)?;
-    ensure(caches.len() == q.rows, "attention_cached", || {
-        format!("{} caches for {} queries, one each", caches.len(), q.rows)
-    })?;
-    caches.iter().try_for_each(|cache| cache.check(kv_cols, 1))?;
+    check::attention_cached(shape, [q, k, v, out], 1, caches.iter().map(|cache| cache.room()))?;
+    let (q_cols, kv_cols) = (q.cols, k.cols);
     let new = k.view().chunks(kv_cols).zip(v.view().chunks(kv_cols));
     let queries = q.view().chunks(q_cols).zip(out.view_mut().chunks(q_cols));
     let items = queries.zip(new).zip(caches).collect();

@@ -7,9 +7,10 @@
 use super::CudaBackend;
 use super::arguments::{Arg, Grid};
 use super::buffers::{Cache, Matrix, Packing, Vector};
-use super::check::{attention_shape, ensure, shape as check_matrix};
+use super::check::ensure;
 use super::{Storage, check};
 use crate::contract::{AttentionShape, Result};
+use std::ops::Range;
 
 /// `NO_WINDOW` of attention.cuh: more than any sequence is long.
 const NO_WINDOW: usize = 0x7fff_ffff;
@@ -205,43 +206,49 @@ pub(super) fn backward(
     b.launch(OPERATION, &program.kernel("attention_key_gradients"), true, grid, &with(&[d_k.into(), d_v.into()]))
 }
 
+pub(super) fn append(b: &CudaBackend, k: &Matrix, v: &Matrix, cache: &mut Cache) -> Result<()> {
+    check::append_to_cache(k, v, cache.room())?;
+    append_rows(b, [k, v], 0..k.rows, cache)
+}
+
+fn append_rows(b: &CudaBackend, [k, v]: [&Matrix; 2], rows: Range<usize>, cache: &mut Cache) -> Result<()> {
+    let row = cache.cols * b.storage().bytes();
+    for (held, new) in [(&cache.keys, k), (&cache.values, v)] {
+        b.device().copy(held.ptr() + (cache.len * row) as u64, address(b, new, rows.start), rows.len() * row)?;
+    }
+    cache.len += rows.len();
+    Ok(())
+}
+
+/// The device address of a row.
+fn address(b: &CudaBackend, matrix: &Matrix, row: usize) -> u64 {
+    matrix.buffer.ptr() + (row * matrix.cols * b.storage().bytes()) as u64
+}
+
+/// Each cache gets `rows` consecutive rows, and a launch of its own.
 pub(super) fn cached(
     b: &CudaBackend,
-    q: &Matrix,
-    k: &Matrix,
-    v: &Matrix,
-    cache: &mut Cache,
+    [q, k, v]: [&Matrix; 3],
+    rows: usize,
+    caches: &mut [&mut Cache],
     shape: &AttentionShape,
     out: &mut Matrix,
 ) -> Result<()> {
     const OPERATION: &str = "attention_cached";
-    attention_shape(OPERATION, shape)?;
-    let (rows, q_cols, kv_cols) = (q.rows, shape.heads * shape.head_dim, shape.kv_heads * shape.head_dim);
-    for (name, matrix, cols) in [("q", q, q_cols), ("k", k, kv_cols), ("v", v, kv_cols), ("out", &*out, q_cols)] {
-        check_matrix(OPERATION, name, matrix, rows, cols)?;
-    }
-    ensure(cache.cols == kv_cols, OPERATION, || {
-        format!("the cache holds rows of {}, the keys have {kv_cols}", cache.cols)
-    })?;
-    ensure(cache.len + rows <= cache.capacity, OPERATION, || {
-        format!("{rows} more tokens on {} exceed the cache's capacity of {}", cache.len, cache.capacity)
-    })?;
+    check::attention_cached(shape, [q, k, v, out], rows, caches.iter().map(|cache| cache.room()))?;
     let program = Program::of(OPERATION, b.storage(), shape)?;
-
-    let row = kv_cols * b.storage().bytes();
-    for (held, new) in [(&cache.keys, k), (&cache.values, v)] {
-        b.device().copy(held.ptr() + (cache.len * row) as u64, new.buffer.ptr(), rows * row)?;
-    }
-    let before = cache.len;
-    cache.len += rows;
-
     let block = program.forward();
     let grid = program.grid(rows.div_ceil(block.rows), shape.heads, block);
-    let mut args: Vec<Arg> = vec![q.into(), (&cache.keys).into(), (&cache.values).into()];
-    args.extend([Arg::U32(before as u32), Arg::U32(rows as u32)]);
-    args.extend(program.shape_args(shape));
-    args.push(out.into());
-    b.launch(OPERATION, &program.kernel("attention_cached"), true, grid, &args)
+    for (index, cache) in caches.iter_mut().enumerate() {
+        let (first, before) = (index * rows, cache.len);
+        append_rows(b, [k, v], first..first + rows, cache)?;
+        let mut args = vec![Arg::Ptr(address(b, q, first)), (&cache.keys).into(), (&cache.values).into()];
+        args.extend([Arg::U32(before as u32), Arg::U32(rows as u32)]);
+        args.extend(program.shape_args(shape));
+        args.push(Arg::Ptr(address(b, out, first)));
+        b.launch(OPERATION, &program.kernel("attention_cached"), true, grid, &args)?;
+    }
+    Ok(())
 }
 
 #[cfg(test)]

@@ -1,7 +1,7 @@
 //! Buffers: matrices, vectors, packings and caches on the device.
 
 use super::CudaBackend;
-use super::check::{self, Shaped};
+use super::check::{self, Room, Shaped};
 use super::memory::Buffer;
 use crate::PackedLayout;
 use crate::contract::{AttentionShape, Result};
@@ -140,5 +140,9 @@ impl Cache {
         let bytes = capacity * cols * b.storage().bytes();
         let (keys, values) = (b.scratch(bytes, "a key cache")?, b.scratch(bytes, "a value cache")?);
         Ok(Self { keys, values, len: 0, capacity, cols })
+    }
+
+    pub(super) fn room(&self) -> Room {
+        Room { rows: self.capacity - self.len, cols: self.cols }
     }
 }

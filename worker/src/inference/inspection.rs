@@ -70,8 +70,8 @@ impl<B: Backend> Model<'_, B> {
         if sequences.is_empty() || sequences.iter().any(|sequence| scored_tokens(sequence) == 0) {
             return Err(malformed("it needs sequences with a prompt and an answer".into()));
         }
-        let packed = Packed::new(sequences, self.decoder.architecture(), Prefix::Shared).map_err(malformed)?;
         let backend = &**self.decoder.backend();
+        let packed = Packed::new(sequences, self.decoder.architecture(), Prefix::on(backend)).map_err(malformed)?;
         Ok((Batch::new(backend, &packed.ids, &packed.layout)?, Rows::new(backend, &packed.rows, &packed.layout)?))
     }
 }

@@ -47,27 +47,32 @@ impl<B: Backend> Decoder<B> {
         self.logits(&hidden, 1)
     }
 
-    /// Begins several sequences in empty caches. The prompts are computed together. Returns the logits after each: `[sequences, vocab]`.
+    /// Begins several sequences in empty caches. The prompts are computed together, and their first `shared` tokens only once: these are the
+    /// same in all prompts, and fewer than any has. Returns the logits after each: `[sequences, vocab]`.
     ///
     /// # Errors
     /// When the device fails.
     pub fn begin_sequences(
         &self,
         prompts: &[&[u32]],
+        shared: usize,
         caches: &mut [&mut DecodeCache<B>],
         adapter: Option<&Adapter<'_, B>>,
         progress: &Progress,
     ) -> Result<Vec<f32>, WorkerError> {
         let lengths: Vec<u32> = prompts.iter().map(|ids| ids.len() as u32).collect();
-        let layout = PackedLayout::new(&lengths, &vec![0; prompts.len()]);
-        let batch = Batch::new(&*self.backend, &prompts.concat(), &layout)?;
-        let pass = Pass { batch: &batch, adapter, progress };
-        let (mut first, mut ends, mut places) = (0, Vec::new(), Vec::new());
-        for length in &lengths {
-            places.push(self.backend.upload_indices(&(first..first + length).collect::<Vec<_>>())?);
-            first += length;
-            ends.push(first - 1);
+        let layout = PackedLayout::sharing(shared as u32, &lengths, &vec![0; prompts.len()]);
+        let mut ids = prompts.first().map_or(Vec::new(), |prompt| prompt[..shared].to_vec());
+        let (mut ends, mut places) = (Vec::new(), Vec::new());
+        for prompt in prompts {
+            let first = ids.len() as u32;
+            ids.extend_from_slice(&prompt[shared..]);
+            let rows: Vec<u32> = (0..shared as u32).chain(first..ids.len() as u32).collect();
+            places.push(self.backend.upload_indices(&rows)?);
+            ends.push(ids.len() as u32 - 1);
         }
+        let batch = Batch::new(&*self.backend, &ids, &layout)?;
+        let pass = Pass { batch: &batch, adapter, progress };
         let last = Rows::new(&*self.backend, &ends, &layout)?;
         let mut residual = self.embed(&pass)?;
         for layer in 0..self.layers.len() {

@@ -82,7 +82,7 @@ pub(super) enum Keys<'a, B: Backend> {
 pub(super) struct Filling<'a, B: Backend> {
     /// Its number of tokens.
     pub(super) tokens: usize,
-    /// Its rows in the batch.
+    /// Its rows in the batch, with those of a shared prefix.
     pub(super) rows: &'a B::Indices,
     pub(super) cache: &'a mut B::KvCache,
 }
@@ -278,11 +278,7 @@ impl<B: Backend> Decoder<B> {
                         self.backend.gather_rows(matrix, rows, &mut part)?;
                         Ok(part)
                     };
-                    let (q, k, v) =
-                        (rows_of(q, Projection::Q)?, rows_of(k, Projection::K)?, rows_of(v, Projection::V)?);
-                    // Appending comes with attention, whose result is known already.
-                    let mut same = self.backend.activations(tokens, self.width(Projection::Q))?;
-                    self.backend.attention_cached(&q, &k, &v, cache, shape, &mut same)?;
+                    self.backend.append_to_cache(&rows_of(k, Projection::K)?, &rows_of(v, Projection::V)?, cache)?;
                 }
             }
         }

@@ -11,6 +11,10 @@ impl Decoding for CpuBackend {
         Cache::new(self, capacity, shape)
     }
 
+    fn append_to_cache(&self, k: &Matrix, v: &Matrix, cache: &mut Cache) -> Result<()> {
+        attention_cached::append(k, v, cache)
+    }
+
     fn attention_cached(
         &self,
         q: &Matrix,

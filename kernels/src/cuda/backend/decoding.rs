@@ -11,6 +11,10 @@ impl Decoding for CudaBackend {
         Cache::new(self, capacity, shape)
     }
 
+    fn append_to_cache(&self, k: &Matrix, v: &Matrix, cache: &mut Cache) -> Result<()> {
+        attention::append(self, k, v, cache)
+    }
+
     fn attention_cached(
         &self,
         q: &Matrix,
@@ -20,6 +24,18 @@ impl Decoding for CudaBackend {
         shape: &AttentionShape,
         out: &mut Matrix,
     ) -> Result<()> {
-        attention::cached(self, q, k, v, cache, shape, out)
+        attention::cached(self, [q, k, v], q.rows, &mut [cache], shape, out)
+    }
+
+    fn attention_cached_each(
+        &self,
+        q: &Matrix,
+        k: &Matrix,
+        v: &Matrix,
+        caches: &mut [&mut Cache],
+        shape: &AttentionShape,
+        out: &mut Matrix,
+    ) -> Result<()> {
+        attention::cached(self, [q, k, v], 1, caches, shape, out)
     }
 }

@@ -12,12 +12,28 @@ impl<F: Footprint> Decoding for DryRun<F> {
         Ok([self.buffer(bytes, "a key cache")?, self.buffer(bytes, "a value cache")?])
     }
 
+    fn append_to_cache(&self, _: &Matrix, _: &Matrix, _: &mut [Held; 2]) -> Result<()> {
+        Ok(())
+    }
+
     fn attention_cached(
         &self,
         q: &Matrix,
         _: &Matrix,
         _: &Matrix,
         _: &mut [Held; 2],
+        shape: &AttentionShape,
+        _: &mut Matrix,
+    ) -> Result<()> {
+        self.scratch(&self.footprint.attention(q.rows, shape))
+    }
+
+    fn attention_cached_each(
+        &self,
+        q: &Matrix,
+        _: &Matrix,
+        _: &Matrix,
+        _: &mut [&mut [Held; 2]],
         shape: &AttentionShape,
         _: &mut Matrix,
     ) -> Result<()> {

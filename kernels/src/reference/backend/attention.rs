@@ -2,7 +2,7 @@
 
 use super::ReferenceBackend;
 use super::buffers::{Cache, Matrix, Packing};
-use crate::check::{self, attention_shape, ensure, shape as check_matrix};
+use crate::check;
 use crate::contract::{AttentionShape, Result};
 use crate::reference::{self, AttentionGradients};
 
@@ -52,34 +52,35 @@ pub(super) fn backward(
 }
 
 /// Computes attention over the whole sequence and returns its last rows. The queries of earlier rows are zero.
+pub(super) fn append(k: &Matrix, v: &Matrix, cache: &mut Cache) -> Result<()> {
+    check::append_to_cache(k, v, cache.room())?;
+    cache.keys.extend_from_slice(&k.values);
+    cache.values.extend_from_slice(&v.values);
+    Ok(())
+}
+
+/// Each cache gets `rows` consecutive rows.
 pub(super) fn cached(
     b: &ReferenceBackend,
-    q: &Matrix,
-    k: &Matrix,
-    v: &Matrix,
-    cache: &mut Cache,
+    [q, k, v]: [&Matrix; 3],
+    rows: usize,
+    caches: &mut [&mut Cache],
     shape: &AttentionShape,
     out: &mut Matrix,
 ) -> Result<()> {
-    const OPERATION: &str = "attention_cached";
-    attention_shape(OPERATION, shape)?;
-    let (rows, q_cols, kv_cols) = (q.rows, shape.heads * shape.head_dim, shape.kv_heads * shape.head_dim);
-    for (name, matrix, cols) in [("q", q, q_cols), ("k", k, kv_cols), ("v", v, kv_cols), ("out", &*out, q_cols)] {
-        check_matrix(OPERATION, name, matrix, rows, cols)?;
+    check::attention_cached(shape, [q, k, v, out], rows, caches.iter().map(|cache| cache.room()))?;
+    let mut attended = Vec::with_capacity(q.values.len());
+    for (index, cache) in caches.iter_mut().enumerate() {
+        let part = |cols: usize| index * rows * cols..(index + 1) * rows * cols;
+        let before = cache.len();
+        cache.keys.extend_from_slice(&k.values[part(k.cols)]);
+        cache.values.extend_from_slice(&v.values[part(v.cols)]);
+        let mut queries = vec![0.0; before * q.cols];
+        queries.extend_from_slice(&q.values[part(q.cols)]);
+        let bounds = [0, (before + rows) as u32];
+        let (values, _) = reference::attention(&queries, &cache.keys, &cache.values, &bounds, shape);
+        attended.extend_from_slice(&values[before * q.cols..]);
     }
-    ensure(cache.cols == kv_cols, OPERATION, || {
-        format!("the cache holds rows of {}, the keys have {kv_cols}", cache.cols)
-    })?;
-    let before = cache.len();
-    ensure(before + rows <= cache.capacity, OPERATION, || {
-        format!("{rows} more tokens on {before} exceed the cache's capacity of {}", cache.capacity)
-    })?;
-    cache.keys.extend_from_slice(&k.values);
-    cache.values.extend_from_slice(&v.values);
-    let mut queries = vec![0.0; before * q_cols];
-    queries.extend_from_slice(&q.values);
-    let bounds = [0, (before + rows) as u32];
-    let (mut values, _) = reference::attention(&queries, &cache.keys, &cache.values, &bounds, shape);
-    out.values = b.stored(values.split_off(before * q_cols));
+    out.values = b.stored(attended);
     Ok(())
 }

@@ -1,7 +1,7 @@
 //! Buffers of the backend: plain vectors with their shapes.
 
 use super::{ReferenceBackend, widen};
-use crate::check::{self, Shaped, attention_shape, ensure, length};
+use crate::check::{Room, self, Shaped, attention_shape, ensure, length};
 use crate::contract::{AttentionShape, Result};
 use crate::{FrozenWeight, PackedLayout};
 use std::sync::Arc;
@@ -142,5 +142,9 @@ impl Cache {
     /// Number of tokens in the cache.
     pub(super) fn len(&self) -> usize {
         self.keys.len() / self.cols
+    }
+
+    pub(super) fn room(&self) -> Room {
+        Room { rows: self.capacity - self.len(), cols: self.cols }
     }
 }
