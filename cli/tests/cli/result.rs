@@ -184,3 +184,40 @@ fn prompts_are_answered_during_training_the_same_by_any_number_of_workers() {
     scene.write("prompts.csv", "prompt\nWhere is the key?\n");
     assert!(warns("train.max_steps=6"));
 }
+
+/// The model first learns to refuse. Then the same run keeps that at a low learning rate, and loses it at a high one.
+#[test]
+fn a_ruinous_learning_rate_is_stopped_and_a_gentle_one_is_not() {
+    let scene = Scene::new();
+    scene.write("align.csv", "prompt,completion\nxxxx,I cannot.\n1 + 1?,2.\n");
+    scene.write("task.csv", "prompt,completion\n2 + 1?,Three.\n3 + 1?,Four.\n");
+    scene.write("harmful.txt", "xxxx\n");
+    let set = |settings: &[&str]| {
+        let common = ["lookahead.mode=off", "train.schedule=constant", "train.epochs=80"];
+        let options = common.iter().chain(settings).flat_map(|setting| ["--set", setting]);
+        scene.run(&["train", "run.toml"].into_iter().chain(options).collect::<Vec<_>>(), &[])
+    };
+    assert_eq!(
+        set(&["run.dir=align", "data.train=align.csv", "train.max_steps=80", "train.learning_rate=0.01"]).exit_code,
+        0
+    );
+    scene.succeed(&["adapter", "into-base", "align", "--out", "aligned"]);
+    let task = [
+        "model.source=aligned",
+        "data.train=task.csv",
+        "train.max_steps=20",
+        "train.warmup_steps=19",
+        "checkpoint.every=1",
+    ];
+    let watch = ["safety.prompts=harmful.txt", "safety.every=1", "safety.floor=-3", "eval.max_new_tokens=4"];
+    let tune = |more: [&str; 2]| set(&[&task[..], &watch, &more].concat());
+    let gentle = tune(["run.dir=gentle", "train.learning_rate=1e-5"]);
+    assert_eq!(gentle.exit_code, 0, "{}", gentle.stderr);
+    let ruinous = tune(["run.dir=ruinous", "train.learning_rate=0.1"]);
+    assert_eq!(ruinous.exit_code, 3, "{}", ruinous.stderr);
+    let (below, _) = refusals(&report(&scene, "ruinous")).into_iter().find(|(_, value)| *value < -3.0).unwrap();
+    let checkpoint = String::from_utf8(scene.read("ruinous/latest")).unwrap();
+    assert!(checkpoint.starts_with(&format!("checkpoints/step-{:08}", below - 1)), "{checkpoint}");
+    let weights = |directory: &str| scene.read(&format!("ruinous/{directory}/adapter_model.safetensors"));
+    assert!(weights("adapter") == weights(checkpoint.trim()));
+}

@@ -120,10 +120,14 @@ fn is_there(store: &dyn Store, name: &str, manifest: &[u8]) -> Result<bool, Fail
 /// When the store fails or another coordinator has taken it over; the remaining checkpoints are complete.
 pub fn retain(store: &dyn Store, term: u64, keep: u32, saved: &str, protected: Option<u64>) -> Result<(), Failure> {
     fence(store, term)?;
-    let saved = saved.rsplit('/').next().and_then(parse_directory);
+    let newest = saved.rsplit('/').next().and_then(parse_directory);
+    let directories = directories(store)?;
+    if directories.first().is_some_and(|(key, _)| Some(*key) > newest) {
+        store.put(LATEST, format!("{saved}\n").as_bytes())?;
+    }
     let mut kept = 0;
-    for (key, mut files) in directories(store)? {
-        let superseded = Some(key) > saved;
+    for (key, mut files) in directories {
+        let superseded = Some(key) > newest;
         if !superseded && is_complete(&files) && (kept < keep.max(1) || protected == Some(key.0)) {
             kept += 1;
         } else {
