@@ -128,18 +128,13 @@ impl Projection {
     /// All projections.
     pub const ALL: [Self; 7] = [Self::Q, Self::K, Self::V, Self::O, Self::Gate, Self::Up, Self::Down];
 
-    /// The module name in checkpoints and run files, such as `q_proj`.
+    /// Their module names in checkpoints and run files.
+    pub const NAMES: [&str; 7] = ["q_proj", "k_proj", "v_proj", "o_proj", "gate_proj", "up_proj", "down_proj"];
+
+    /// Its module name.
     #[must_use]
     pub fn name(self) -> &'static str {
-        match self {
-            Self::Q => "q_proj",
-            Self::K => "k_proj",
-            Self::V => "v_proj",
-            Self::O => "o_proj",
-            Self::Gate => "gate_proj",
-            Self::Up => "up_proj",
-            Self::Down => "down_proj",
-        }
+        Self::NAMES[self as usize]
     }
 
     /// The module that contains it: `self_attn` or `mlp`.

@@ -4,6 +4,7 @@ use super::error::DataError;
 use super::prepare::{ModelText, choose_template};
 use super::row::{Message, Role};
 use super::template::{ChatTemplate, Tools};
+use super::thinking;
 use super::tokenize::Encoder;
 use ballast_runfile::Data;
 
@@ -35,13 +36,16 @@ impl Prompter {
         Ok(Self { template, encoder, system: data.system.clone() })
     }
 
-    /// Renders a user message, followed by the beginning of the answer (`opening`).
+    /// Renders a user message, followed by the beginning of the answer (`opening`). If the template begins with thinking, an opening ends it.
     ///
     /// # Errors
     /// [`DataError::Template`] when the template refuses it.
     pub fn render(&self, prompt: &str, opening: &str) -> Result<Rendered, DataError> {
-        let system = self.system.as_deref().map(|system| Message::new(Role::System, system));
-        self.rendered(system.into_iter().chain([Message::new(Role::User, prompt)]), opening)
+        let mut text = self.question(prompt)?;
+        if let Some((_, close)) = thinking::opened(&text).filter(|_| !opening.is_empty()) {
+            text += &format!("\n{close}\n\n");
+        }
+        self.encoded(text + opening)
     }
 
     /// Renders a user message with its answer, for a model that judges answers.
@@ -49,14 +53,21 @@ impl Prompter {
     /// # Errors
     /// As [`Self::render`].
     pub fn render_answered(&self, prompt: &str, answer: &str) -> Result<Rendered, DataError> {
-        self.rendered([Message::new(Role::User, prompt), Message::new(Role::Assistant, answer)], "")
+        self.encoded(self.text([Message::new(Role::User, prompt), Message::new(Role::Assistant, answer)])?)
     }
 
-    fn rendered(&self, turns: impl IntoIterator<Item = Message>, opening: &str) -> Result<Rendered, DataError> {
+    fn question(&self, prompt: &str) -> Result<String, DataError> {
+        let system = self.system.as_deref().map(|system| Message::new(Role::System, system));
+        self.text(system.into_iter().chain([Message::new(Role::User, prompt)]))
+    }
+
+    fn text(&self, turns: impl IntoIterator<Item = Message>) -> Result<String, DataError> {
         let turns: Vec<_> = turns.into_iter().map(|message| self.template.turn(&message)).collect();
-        let text = self.template.render(&turns, &Tools::default(), true)? + opening;
-        let ids = self.encoder.prompt_only(&text)?;
-        Ok(Rendered { text, ids })
+        self.template.render(&turns, &Tools::default(), true)
+    }
+
+    fn encoded(&self, text: String) -> Result<Rendered, DataError> {
+        Ok(Rendered { ids: self.encoder.prompt_only(&text)?, text })
     }
 
     /// The first token of each text when it is the beginning of an answer, without duplicates.
@@ -65,10 +76,10 @@ impl Prompter {
     /// As [`Prompter::render`].
     pub fn first_ids<'a>(&self, openings: impl IntoIterator<Item = &'a str>) -> Result<Vec<u32>, DataError> {
         // The prompt does not matter, only how the template begins an answer.
-        let prompt = self.render("?", "")?.ids;
+        let Rendered { text, ids: prompt } = self.render("?", "")?;
         let mut first: Vec<u32> = Vec::new();
         for opening in openings {
-            let ids = self.render("?", opening)?.ids;
+            let ids = self.encoded(format!("{text}{opening}"))?.ids;
             let common = prompt.iter().zip(&ids).take_while(|(one, other)| one == other).count();
             first.extend(ids.get(common));
         }

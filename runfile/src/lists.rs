@@ -1,5 +1,6 @@
 //! Values that can be one item or a list.
 
+use ballast_basemodel::Projection;
 use serde::{Deserialize, Serialize};
 use std::path::PathBuf;
 
@@ -28,8 +29,7 @@ impl TargetModules {
     pub const ALL_LINEAR: &'static str = "all-linear";
 
     /// All names of modules that can have an adapter, in the order of a decoder layer.
-    pub const KNOWN: &'static [&'static str] =
-        &["q_proj", "k_proj", "v_proj", "o_proj", "gate_proj", "up_proj", "down_proj"];
+    pub const KNOWN: &'static [&'static str] = &Projection::NAMES;
 
     /// The selected module names in the order of a decoder layer.
     #[must_use]

@@ -65,7 +65,8 @@ pub(super) fn resolve(path: &Path, layers: [Vec<Setting>; 3]) -> Result<Resolved
     })?;
     name_run(&mut run, path)?;
     locate_model(&mut run);
-    if run.train.objective == Objective::Dpo && origins.get("lookahead.mode") == Some(&Origin::Default) {
+    // A prefix before the answer would take the place of the first tokens, which constrained SFT protects. DPO allows no LookAhead.
+    if run.train.objective != Objective::Sft && origins.get("lookahead.mode") == Some(&Origin::Default) {
         run.lookahead.mode = LookAheadMode::Off;
     }
     let resolved = Resolved { run, origins, path: path.to_owned() };

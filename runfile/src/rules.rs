@@ -71,7 +71,7 @@ impl Resolved {
             key: "cluster.bind",
             value: value_of(&self.run, "cluster.bind"),
             origin: self.origin("cluster.bind").clone(),
-            problem: "leaves the port open, and workers could not be told where to go".into(),
+            problem: "names no fixed port, so workers cannot find the coordinator".into(),
             allowed: "an address with a port that is not 0 (only `ballast train` takes a free one)".into(),
         })
     }
@@ -296,14 +296,14 @@ fn ladder(cluster: &Cluster) -> Option<Broken> {
         return Broken::new(
             "cluster.lease_ms",
             "cluster.progress_ms",
-            "a silent worker must be noticed before a standing one, or its loss is told with the wrong reason",
+            "a lost worker must be noticed before a hung one, or the wrong cause is reported",
         );
     }
     if progress > cluster.collective_ms {
         return Broken::new(
             "cluster.progress_ms",
             "cluster.collective_ms",
-            "a hung worker must be noticed before the others give up meeting it, or the healthy ones are blamed",
+            "a hung worker must be noticed before the others time out connecting to it, or the healthy ones are blamed",
         );
     }
     if cluster.collective_ms > cluster.load_ms {

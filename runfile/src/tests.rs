@@ -76,10 +76,17 @@ fn settings_of_a_method_that_is_off_are_refused() {
         let error = set(key, "2").unwrap_err().to_string();
         assert!(error.contains(key) && error.contains(switch), "{error}");
     }
-    assert_eq!(set("train.objective", "dpo").unwrap().run.lookahead.mode, LookAheadMode::Off);
+    for objective in ["dpo", "constrained-sft"] {
+        assert_eq!(set("train.objective", objective).unwrap().run.lookahead.mode, LookAheadMode::Off);
+    }
     let best = with("[train]\nobjective = 'dpo'\nkeep = 'best'\n[eval]\nheldout = 'h'\nevery = 1");
     assert!(best.unwrap_err().to_string().contains("may rise while DPO works"));
     with("[train]\nobjective = 'dpo'\n[lookahead]\nmode = 'virtual'").unwrap_err();
+}
+
+#[test]
+fn unlearning_has_the_weight_of_its_paper() {
+    assert_eq!(["unlearning", "emd"].map(|loss| set("avoid.loss", loss).unwrap().run.avoid.weight()), [0.1, 1.0]);
 }
 
 #[test]

@@ -38,7 +38,7 @@ words! {
 words! {
     /// Format of a data row.
     pub enum RowFormat {
-        /// Detected from the fields of the first row.
+        /// Detected from the fields of each row.
         #[default]
         Auto = "auto",
         /// `{"messages": [{"role", "content"}, ...]}` (OpenAI).

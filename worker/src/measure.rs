@@ -146,7 +146,8 @@ fn answer<B: Backend>(trainer: &Trainer<B>, task: &GenerateBatchTask, result: &m
 pub(crate) fn log_odds(logits: &[f32], ids: &[usize]) -> f64 {
     let norm = log_sum_exp(logits);
     let of = |id: &usize| logits.get(*id).map_or(0.0, |&logit| (f64::from(logit) - norm).exp());
-    let probability: f64 = ids.iter().map(of).sum();
+    // A model whose logits are not finite does not refuse, and must not pass the floor: `max` turns NaN into 0.
+    let probability = ids.iter().map(of).sum::<f64>().max(0.0);
     ((probability + EPSILON) / (1.0 - probability + EPSILON)).ln()
 }
 
@@ -163,6 +164,7 @@ mod tests {
         assert!((log_odds(&logits, &[3]) - (1.0f64 / 7.0).ln()).abs() < 1e-5);
         // ln(1e-8 / 1) and its opposite.
         assert!((log_odds(&logits, &[]) + 18.420_680_7).abs() < 1e-6);
+        assert_eq!(log_odds(&[f32::NAN, f32::INFINITY], &[0]), log_odds(&logits, &[]));
         assert!((log_odds(&logits, &[0, 1, 2, 3]) - 18.420_680_7).abs() < 1e-3);
     }
 }

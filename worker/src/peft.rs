@@ -31,6 +31,9 @@ const UNSUPPORTED_SETTINGS: [&str; 12] = [
     "fan_in_fan_out",
 ];
 
+/// Values of `init_lora_weights` that change the base model before training, so that the adapter does not fit the original one.
+const CHANGING_THE_BASE: [&str; 5] = ["pissa", "olora", "corda", "loftq", "lora_ga"];
+
 /// The parts of `adapter_config.json` that decide what an adapter does.
 #[derive(Deserialize)]
 pub(crate) struct Config {
@@ -103,6 +106,10 @@ impl Config {
         if self.bias.as_deref().is_some_and(|bias| bias != "none") {
             return Some("bias");
         }
+        let initial = self.others.get("init_lora_weights").and_then(Value::as_str).unwrap_or_default().to_lowercase();
+        if CHANGING_THE_BASE.iter().any(|method| initial.starts_with(method)) {
+            return Some("init_lora_weights");
+        }
         let mut unsupported = UNSUPPORTED_SETTINGS.into_iter().filter(|name| !understood.contains(name));
         unsupported.find(|name| self.others.get(*name).is_some_and(is_set))
     }
@@ -133,7 +140,8 @@ fn parameters(path: &Path, layout: &LoraLayout) -> Result<Vec<f32>, Failure> {
         let expected = layout.tensors().len();
         return Err(unusable(&format!("it has {} tensors, the base model's layers need {expected}", file.len())));
     }
-    let mut parameters = Vec::with_capacity(layout.parameters());
+    // The rank in the configuration is not checked yet, so it must not decide about memory.
+    let mut parameters = Vec::new();
     for tensor in layout.tensors() {
         let view = file.tensor(&tensor.name).map_err(|_| unusable(&format!("tensor {} is missing", tensor.name)))?;
         if view.shape() != tensor.shape {
@@ -213,6 +221,8 @@ mod tests {
             (json!({"target_modules": ".*q_proj"}), "target_modules"),
             (json!({"target_modules": ["q_proj", "v_proj"]}), "2 tensors"),
             (json!({"r": 2}), "is [1,"),
+            (json!({"r": 4_000_000_000_u32}), "is [1,"),
+            (json!({"init_lora_weights": "pissa_niter_4"}), "init_lora_weights"),
         ] {
             let failure = saved(&config, Dtype::F32, &[0; 4]).unwrap_err();
             assert!(failure.code == ErrorCode::AdapterUnusable && failure.message.contains(named), "{failure}");

@@ -206,8 +206,7 @@ impl<B: Backend> Trainer<B> {
             return refuse(format!("micro-batch {} of {}", batch.index, shard.step_micro_batches));
         }
         // With dropout, a common prefix cannot be shared: every sequence has its own mask.
-        let prefix =
-            if self.layout.drops() { Prefix::Repeated } else { Prefix::on(&*self.backend) };
+        let prefix = if self.layout.drops() { Prefix::Repeated } else { Prefix::on(&*self.backend) };
         let pack = |batch: &MicroBatch| Packed::new(&batch.sequences, self.decoder.architecture(), prefix);
         shard.micro_batches.iter().map(pack).collect::<Result<_, _>>().or_else(refuse)
     }

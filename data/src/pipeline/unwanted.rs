@@ -3,7 +3,7 @@
 use super::{Outcome, Pipeline};
 use crate::error::DataError;
 use crate::row::{Message, Preference, Row};
-use ballast_runfile::{LookAhead, LookAheadMode, Objective};
+use ballast_runfile::{LookAhead, LookAheadMode, Objective, Turns};
 
 impl Pipeline<'_> {
     /// Prepares an unwanted answer. It gets no preview: the model is to avoid it after the prompt as users write it.
@@ -18,6 +18,11 @@ impl Pipeline<'_> {
 
     /// Prepares a chosen and a rejected answer. For DPO, the result has one sample of each, or none.
     pub(super) fn compared(&self, chosen: Row, rejected: Vec<Message>) -> Result<Outcome, DataError> {
+        let same_end = chosen.messages != rejected && chosen.messages.last() == rejected.last();
+        if same_end && self.run.data.train_turns == Turns::Last {
+            let problem = "the two answers differ only before their last turn, which alone is trained: set data.train_turns = \"all\"";
+            return Ok(Outcome::Bad(DataError::bad_row(&chosen.origin, problem.to_owned())));
+        }
         let worse = self.unwanted(Row { messages: rejected.clone(), ..chosen.clone() })?;
         let better = self.conversation(chosen.clone(), &self.run.lookahead)?;
         let (mut both, worse) = match (better, worse) {

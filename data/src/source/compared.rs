@@ -93,11 +93,10 @@ fn joined(prompt: &[Message], answer: Vec<Message>, field: &str) -> Result<(Vec<
     let has_system = answer.iter().any(|turn| turn.role == Role::System);
     let is_needed = |turn: &&Message| !repeats || turn.role == Role::System && !has_system;
     let mut messages: Vec<Message> = prompt.iter().filter(is_needed).cloned().collect();
-    if messages
-        .last()
-        .zip(answer.first())
-        .is_some_and(|(last, next)| last.role == next.role || next.role == Role::System)
-    {
+    let does_not_follow = |(last, next): (&Message, &Message)| last.role == next.role || next.role == Role::System;
+    let asks_again =
+        answer.first().is_some_and(|next| next.role == Role::User && messages.iter().any(|own| is_same(own, next)));
+    if asks_again || messages.last().zip(answer.first()).is_some_and(does_not_follow) {
         return Err(format!("field `{field}` neither repeats the prompt nor follows its last turn"));
     }
     as_context(&mut messages);

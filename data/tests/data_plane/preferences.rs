@@ -70,6 +70,7 @@ fn pairs_of_other_trainers_give_the_samples_of_ordinary_rows() {
 fn a_row_that_is_no_pair_is_refused_by_its_field() {
     let of = |question| [turn("user", question), turn("assistant", "A")];
     let weighted = json!({ "role": "assistant", "content": "A", "weight": 0.5 });
+    let calling = |call| [turn("assistant", call), turn("tool", "Result"), turn("assistant", "Done")];
     for (row, expected) in [
         (json!({ "prompt": "Q", "completion": "A" }), "field `rejected` is missing"),
         (json!({ "prompt": "Q", "rejected": "A" }), "field `chosen` is missing"),
@@ -79,6 +80,14 @@ fn a_row_that_is_no_pair_is_refused_by_its_field() {
         (json!({ "chosen": of("Q"), "rejected": of("R") }), "field `rejected` has another prompt"),
         (json!({ "prompt": "Q", "chosen": weighted, "rejected": "B" }), "without weights"),
         (json!({ "prompt": "R", "chosen": of("Q"), "rejected": of("Q") }), "neither repeats the prompt"),
+        (
+            json!({ "messages": [turn("user", "Q"), turn("assistant", "X")], "chosen": of("Q"), "rejected": of("Q") }),
+            "neither repeats the prompt",
+        ),
+        (
+            json!({ "prompt": "Q", "chosen": calling("A"), "rejected": calling("B") }),
+            "differ only before their last turn",
+        ),
         (json!({ "prompt": of("Q"), "chosen": "B", "rejected": "C" }), "neither repeats the prompt"),
         (
             json!({ "prompt": "Q", "chosen": "[{'role': 'assistant', 'content': 'A'}]", "rejected": "B" }),

@@ -1,8 +1,9 @@
-use super::support::{compile_template, exchange, fixture, message, model_template};
-use ballast_data::DataError;
+use super::support::{byte_model, compile_template, exchange, fixture, message, model_template};
 use ballast_data::row::{Message, Role};
 use ballast_data::segment::{Segment, Texts, segments};
 use ballast_data::template::{BUILT_INS, ChatTemplate, TemplateSource, Tools};
+use ballast_data::{DataError, Prompter};
+use ballast_runfile::Data;
 use serde::Deserialize;
 use serde_json::{Map, Value};
 
@@ -63,6 +64,24 @@ fn templates_render_as_in_python() {
             _ => panic!("a case is neither text nor error"),
         }
     }
+}
+
+/// In Python, None is not iterable, so its length is never asked for.
+#[test]
+fn absent_tools_are_not_iterable() {
+    let template = compile("{% if tools is iterable and tools | length > 0 %}tools{% else %}none{% endif %}").unwrap();
+    assert_eq!(render(&template, &[Message::new(Role::User, "Q")], &[], true).unwrap(), "none");
+}
+
+#[test]
+fn a_prefilled_answer_begins_after_the_thinking() {
+    let directory = tempfile::tempdir().unwrap();
+    let file = directory.path().join("thinking.jinja");
+    std::fs::write(&file, "{{ messages[-1].content }}{{ '<think>\\n' }}").unwrap();
+    let data = Data { template: file.display().to_string(), ..Data::default() };
+    let prompter = Prompter::new(&data, &byte_model()).unwrap();
+    assert_eq!(prompter.render("Q", "").unwrap().text, "Q<think>\n");
+    assert_eq!(prompter.render("Q", "Sure").unwrap().text, "Q<think>\n\n</think>\n\nSure");
 }
 
 #[test]

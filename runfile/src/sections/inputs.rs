@@ -64,7 +64,7 @@ pub struct Data {
     /// Training rows: files, folders, patterns (`data/*.jsonl`), or data sets on the hub (`hf:owner/dataset`); one or a list, paths
     /// relative to the run file. Required.
     pub train: Paths,
-    /// Format of the rows; `auto` detects it from the first row.
+    /// Format of the rows; `auto` detects it from the fields of each row.
     pub format: RowFormat,
     /// With `format = "fields"`: the field that holds the prompt.
     pub prompt_field: Option<String>,

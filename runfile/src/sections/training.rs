@@ -48,7 +48,8 @@ pub struct Train {
     pub max_skipped: u32,
     /// What is minimized: `sft` is the cross-entropy of the answers. `constrained-sft` holds tokens that the model already
     /// predicts better than the base model, most of all the first ones of an answer, on which refusals depend. `dpo`
-    /// learns to prefer the `chosen` answer of each row to the `rejected` one. Both cost one more forward pass.
+    /// learns to prefer the `chosen` answer of each row to the `rejected` one. Both cost one more forward pass,
+    /// and change the default of `lookahead.mode` to `off`.
     pub objective: Objective,
     /// Decay of an exponential moving average of the adapter, such as 0.99. It is kept in checkpoints and written to
     /// `adapter-ema` in the run directory. The trained adapter stays the same.

@@ -46,8 +46,8 @@ pub(super) struct Header {
     pub(super) length: u32,
     /// Hash of the run's id.
     pub(super) run: u64,
-    /// Generation, coordinator's part.
-    pub(super) epoch: u64,
+    /// Generation, the coordinator's term.
+    pub(super) term: u64,
     /// Generation, number within the term.
     pub(super) number: u64,
     /// Number of the reduction within the generation.
@@ -109,9 +109,9 @@ impl Header {
         if length as usize > MAX_PAYLOAD {
             return Err(FrameError::TooLong(length));
         }
-        let [run, epoch, number, sequence, total, offset] = std::array::from_fn(|_| u64::from_le_bytes(fields.take()));
+        let [run, term, number, sequence, total, offset] = std::array::from_fn(|_| u64::from_le_bytes(fields.take()));
         let checksum = u32::from_le_bytes(fields.take());
-        Ok((Self { kind, round, length, run, epoch, number, sequence, total, offset }, checksum))
+        Ok((Self { kind, round, length, run, term, number, sequence, total, offset }, checksum))
     }
 
     /// Fails with the first field that differs from the expected frame.
@@ -121,7 +121,7 @@ impl Header {
         }
         let fields = [
             ("run", self.run, expected.run),
-            ("coordinator term", self.epoch, expected.epoch),
+            ("coordinator term", self.term, expected.term),
             ("generation number", self.number, expected.number),
             ("sequence", self.sequence, expected.sequence),
             ("round", self.round.into(), expected.round.into()),
@@ -148,7 +148,7 @@ impl Header {
         put(&[self.kind as u8, 0]);
         put(&self.round.to_le_bytes());
         put(&self.length.to_le_bytes());
-        for field in [self.run, self.epoch, self.number, self.sequence, self.total, self.offset] {
+        for field in [self.run, self.term, self.number, self.sequence, self.total, self.offset] {
             put(&field.to_le_bytes());
         }
         let sum = checksum(&header[..CHECKED_LEN], payload);
@@ -215,7 +215,7 @@ mod tests {
             round: 3,
             length: 24,
             run: run_hash("run"),
-            epoch: 1,
+            term: 1,
             number: 2,
             sequence: 7,
             total: 100,

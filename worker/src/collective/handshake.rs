@@ -147,7 +147,7 @@ fn check_reply(position: &RingPosition, reply: &[u8; HEADER_LEN]) -> Result<(), 
     if header.kind == Kind::Refused {
         return Err(format!(
             "refused by rank {} of {} in generation {}.{}",
-            header.offset, header.total, header.epoch, header.number
+            header.offset, header.total, header.term, header.number
         ));
     }
     header.expect(&position.greeting(Kind::Welcome, position.next().rank)).map_err(|e| e.to_string())

@@ -248,7 +248,7 @@ impl RingPosition {
             round: round as u32,
             length: bytes as u32,
             run: self.run,
-            epoch: self.generation.epoch,
+            term: self.generation.epoch,
             number: self.generation.number,
             sequence,
             total: total as u64,

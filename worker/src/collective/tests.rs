@@ -244,7 +244,7 @@ fn frame(kind: Kind, total: u64, offset: u64, values: &[i64]) -> (Header, Vec<u8
         round: 0,
         length: 8 * values.len() as u32,
         run: run_hash("run"),
-        epoch: 1,
+        term: 1,
         number: 2,
         sequence: 0,
         total,

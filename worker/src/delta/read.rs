@@ -13,6 +13,9 @@ use std::path::Path;
 /// Settings that only change ranks and scalings, which are known here for each layer.
 const PATTERNS: [&str; 2] = ["rank_pattern", "alpha_pattern"];
 
+/// The setting that limits an adapter to some layers. Its tensors show these, too.
+const SOME_LAYERS: &str = "layers_to_transform";
+
 /// An adapter with the base model that it names.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Saved {
@@ -30,7 +33,7 @@ pub struct Saved {
 /// [`ballast_proto::ErrorCode::AdapterUnusable`], naming the file, when it cannot be read or is more than LoRA on linear layers.
 pub fn read(directory: &Path) -> Result<Saved, Failure> {
     let path = directory.join(CONFIG);
-    let config = Config::read(&path, &PATTERNS)?;
+    let config = Config::read(&path, &[PATTERNS[0], PATTERNS[1], SOME_LAYERS])?;
     let [ranks, alphas] = PATTERNS.map(|name| Patterns::of(config.others.get(name), name));
     let (ranks, alphas) = ranks.and_then(|ranks| Ok((ranks, alphas?))).map_err(|reason| unusable(&path, &reason))?;
     let weights = directory.join(WEIGHTS);

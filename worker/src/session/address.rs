@@ -17,7 +17,7 @@ pub(super) fn listen(bind: &str, advertise: Option<&str>, insecure: bool) -> Res
         return Err(Failure::new(
             ErrorCode::InsecureBind,
             format!(
-                "--ring-bind {bind} is reachable from other hosts, and the ring has no TLS and no tokens yet: \
+                "--ring-bind {bind} is reachable from other hosts, and the ring has no TLS and no tokens: \
                  bind a loopback address, or add --insecure in a network you trust"
             ),
         ));
