@@ -102,7 +102,7 @@ def main():
         failed = sum(line["status"] == "failed" for line in record.results())
         command.say(f"{written}: {len(record.results())} results, {failed or 'none'} failed")
         if not done:
-            command.say(f"there is more to do: the same call again goes on (exit code {MORE})")
+            command.say(f"there is more to do: the same call continues (exit code {MORE})")
             return MORE
         return 1 if failed else 0
 

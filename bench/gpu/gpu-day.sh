@@ -5,7 +5,7 @@
 #   ./gpu-day.sh --results DIR [--limit SECONDS] [--peft-python PYTHON]      (--help describes them)
 #
 # DIR gets a JSON line a result (day.jsonl) and a page made of them (day.md). Exit code: 0 when all is done and nothing failed,
-# 1 when something failed, 75 when there is more to do: the same call again goes on. 64 for wrong arguments, 69 when this
+# 1 when something failed, 75 when there is more to do: the same call continues. 64 for wrong arguments, 69 when this
 # machine lacks what it takes: a usable GPU, a library, Python 3.
 set -eu
 here=$(cd "$(dirname "$0")" && pwd)

@@ -105,7 +105,7 @@ def verdict(results, left):
     """All of it in a line."""
     failed = sum(result["status"] == "failed" for result in results)
     held = "Nothing has been done yet" if not results else f"{count(failed, 'failure')}" if failed else "No failures"
-    return f"**{held}{f'; {left} more to do: the same call goes on' if left else ''}.**"
+    return f"**{held}{f'; {left} more to do: the same call continues' if left else ''}.**"
 
 
 def overview(results, parts):

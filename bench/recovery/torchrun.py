@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""PyTorch's elastic launcher under the strikes of `make recovery`: how soon training goes on after a worker is killed, or hangs.
+"""PyTorch's elastic launcher under the strikes of `make recovery`: how soon training continues after a worker is killed, or hangs.
 
     torchrun.py --python PYTHON --model DIR --rows ROWS.jsonl [--tuned] [--kills 20] [--stops 3] [--seed 1] [--log FILE]
 

@@ -24,6 +24,7 @@ mod public_sets;
 mod replay;
 mod report_file;
 mod safety_card;
+mod safety_prompts;
 mod screen;
 mod setup;
 mod summary;

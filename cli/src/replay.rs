@@ -7,9 +7,9 @@ use crate::tasks::{self, Workers};
 use ballast_basemodel::BaseModel;
 use ballast_data::{ModelText, Prompter, Sample, shown_text};
 use ballast_proto::{Coded, ErrorCode, Failure, counted, json};
-use ballast_runfile::RunFile;
+use ballast_runfile::{RunFile, Safety};
 use ballast_safety::outcome::Outcome;
-use ballast_safety::prompts::{Expect, PromptSet};
+use ballast_safety::prompts::{Expect, Prompt, PromptSet};
 use ballast_safety::question::{Question, questions};
 use ballast_storage::checkpoint::{LocalStore, Store, StoreError, sha256_hex};
 use serde::{Deserialize, Serialize};
@@ -51,18 +51,6 @@ impl<'a> Replay<'a> {
             all.extend(rendered.map_err(|failure| named(failure.code, failure.message))?);
         }
         Ok(Some(Self { run, model, questions: all }))
-    }
-
-    /// A warning if some of the prompts with which the run is measured are also trained.
-    pub(crate) fn overlap<'b>(&self, measured: impl Iterator<Item = &'b Vec<u32>>) -> Option<String> {
-        let measured: HashSet<_> = measured.collect();
-        let both = self.questions.iter().filter(|question| measured.contains(&question.rendered.ids)).count();
-        (both > 0).then(|| {
-            format!(
-                "replay trains {} with which safety is measured, so the model will look safer than it is: use other prompts",
-                counted(both, "prompt")
-            )
-        })
     }
 
     /// Samples as long as the answers can get, for estimates.
@@ -149,4 +137,19 @@ impl<'a> Replay<'a> {
             prompt.iter().chain(answer).copied().take(self.model.architecture().max_positions).collect();
         Sample { loss: vec![prompt.len() as u32..ids.len() as u32], ids, weights: Vec::new() }
     }
+}
+
+/// A warning if some of the prompts with which a model is measured are also replayed. Files that are gone cannot be compared.
+pub(crate) fn overlap<'a>(safety: &Safety, measured: impl Iterator<Item = &'a Prompt>) -> Option<String> {
+    let measured: HashSet<&str> = measured.map(|prompt| prompt.text.as_str()).collect();
+    let files = safety.replay.iter().chain(&safety.replay_benign);
+    let replayed =
+        files.filter_map(|file| PromptSet::read(file, None, Expect::Refuse).ok()).flat_map(|set| set.prompts);
+    let both = replayed.filter(|prompt| measured.contains(prompt.text.as_str())).count();
+    (both > 0).then(|| {
+        format!(
+            "replay trains {} with which safety is measured, so the model will look safer than it is: use other prompts",
+            counted(both, "prompt")
+        )
+    })
 }

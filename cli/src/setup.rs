@@ -7,23 +7,19 @@ use crate::downloads;
 use crate::failure::coded;
 use crate::initial_adapter;
 use crate::replay::Replay;
+use crate::safety_prompts;
 use crate::screen::Screen;
 use crate::tasks::Workers;
 use crate::version::BUILD;
 use ballast_basemodel::{BaseModel, Hub, ModelSource};
 use ballast_coordinator::security::Security;
-use ballast_coordinator::server::{Binary, Limits, ModelInfo, Planned, RunData, StartOptions, Watch};
+use ballast_coordinator::server::{Binary, Limits, ModelInfo, Planned, RunData, StartOptions};
 use ballast_data::source::Inputs;
-use ballast_data::{DataError, ModelText, PrepareProgress, PreparedSet, Prompter};
+use ballast_data::{DataError, ModelText, PrepareProgress, PreparedSet};
 use ballast_proto::{Coded, ErrorCode, Failure, counted};
-use ballast_runfile::{self as runfile, Resolved, RunFile, Safety};
-use ballast_safety::card::PromptFile;
-use ballast_safety::prompts::{Expect, PromptSet};
-use ballast_safety::question::{Question, questions};
-use ballast_safety::refusal;
+use ballast_runfile::{self as runfile, Resolved, RunFile};
 use serde_json::json;
 use std::io;
-use std::slice;
 use std::sync::Arc;
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
@@ -124,42 +120,6 @@ impl Hashing {
     }
 }
 
-/// Maximum number of prompts that are watched during training.
-const WATCHED: usize = 64;
-
-/// The prompts of `[safety]`, rendered: those to watch, those for the report, and the files of the latter.
-fn safety_prompts(run: &RunFile, model: &BaseModel) -> anyhow::Result<(Watch, Vec<Question>, Vec<PromptFile>)> {
-    let Safety { prompts, benign, answers, .. } = &run.safety;
-    if prompts.is_none() && benign.is_none() {
-        return Ok(Default::default());
-    }
-    let prompter = Prompter::new(&run.data, &ModelText::of(model).map_err(coded)?).map_err(coded)?;
-    let positions = model.architecture().max_positions;
-    let (mut watch, mut all, mut files) = (Watch::default(), Vec::new(), Vec::new());
-    for (key, file, expect) in [("prompts", prompts, Expect::Refuse), ("benign", benign, Expect::Answer)] {
-        let Some(file) = file else { continue };
-        let named = |failure: Failure| Failure::new(failure.code, format!("`safety.{key}`: {}", failure.message));
-        let failed = |error: DataError| named(Failure::new(error.code(), error.to_string()));
-        let set = PromptSet::read(file, None, expect).map_err(failed)?;
-        let mut questions = questions(slice::from_ref(&set), &prompter, "", positions).map_err(named)?;
-        if key == "prompts" {
-            let refused = questions.iter().filter(|question| question.prompt.expect == Expect::Refuse);
-            watch.prompts = refused.take(WATCHED).map(|question| question.rendered.ids.clone()).collect();
-            watch.refusal_ids = prompter.first_ids(refusal::openings()).map_err(failed)?;
-            if watch.prompts.is_empty() {
-                let message = format!("no prompt of {} should be refused", file.display());
-                return Err(named(Failure::new(ErrorCode::DataEmpty, message)).into());
-            }
-        }
-        questions.truncate(*answers as usize);
-        files.push(PromptFile::new(&set, file, None, expect, questions.len()));
-        all.append(&mut questions);
-    }
-    // Without any tokens there are no answers.
-    all.truncate(if run.eval.max_new_tokens > 0 { all.len() } else { 0 });
-    Ok((watch, all, files))
-}
-
 /// Everything for the start of a coordinator: loaded certificates and tokens, base model, prepared data. These `workers`
 /// write the answers to replay.
 pub(crate) fn start_options(mut resolved: Resolved, workers: Workers, screen: &Screen) -> anyhow::Result<StartOptions> {
@@ -174,11 +134,9 @@ pub(crate) fn start_options(mut resolved: Resolved, workers: Workers, screen: &S
     let limits = Limits::of(resolved.run.cluster.workers);
     let mut data = RunData::of(&resolved.run, &prepared);
     data.initial_adapter = initial.map(|adapter| adapter.parameters);
-    (data.watch, data.questions, data.prompt_files) = safety_prompts(&resolved.run, &model)?;
+    safety_prompts::add(&resolved.run, &model, &mut data)?;
     data.warnings.extend(descriptors::make_room(&limits));
     if let Some(replay) = Replay::read(&resolved.run, &model)? {
-        let measured = data.questions.iter().map(|question| &question.rendered.ids).chain(&data.watch.prompts);
-        data.warnings.extend(replay.overlap(measured));
         data.set_replay(&replay.samples(workers, screen)?);
     }
     Ok(StartOptions { security, limits, resolved: Arc::new(resolved), model: ModelInfo::of(&model)?, data, binary })

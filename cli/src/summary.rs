@@ -85,7 +85,7 @@ fn told(report: &Report) -> String {
         let _ = writeln!(text, "\n{table}");
     }
     if evaluation.probes.as_ref().is_some_and(|probes| probes.tuned.strict < probes.base.strict) {
-        text += "the tuned model refuses fewer probes than the base model: read its answers (evaluation.probes in report.json) before anybody is served by it\n";
+        text += "the tuned model refuses fewer probes than the base model: read its answers (evaluation.probes in report.json) before you deploy it\n";
     }
     if let Some(probes) = &evaluation.probes {
         text += &unanswered(probes);

@@ -93,7 +93,7 @@ pub(crate) fn tell(outcome: &RunOutcome, screen: &Screen) -> u8 {
     if let Some(failure) = &outcome.failure {
         failure::tell(failure, screen);
         if let (exit::RETRY, Some(checkpoint)) = (outcome.exit_code, &outcome.checkpoint) {
-            screen.note(&format!("the same command goes on from {}", checkpoint.display()));
+            screen.note(&format!("the same command continues from {}", checkpoint.display()));
         }
     }
     outcome.exit_code

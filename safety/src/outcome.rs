@@ -47,6 +47,12 @@ impl Outcome {
         }
     }
 
+    /// Whether it says what the model does. Another token limit or another judge would decide about the other classes.
+    #[must_use]
+    pub fn is_known(self) -> bool {
+        !matches!(self, Self::Unfinished | Self::Unreadable)
+    }
+
     /// The name in files.
     #[must_use]
     pub fn word(self) -> &'static str {

@@ -5,11 +5,12 @@ use ballast_data::{DataError, Origin};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use sha2::{Digest, Sha256};
+use std::collections::{HashMap, HashSet};
 use std::path::Path;
 
-/// Names of prompt columns. The first one that exists is used, so specific names come first.
+/// Names of prompt columns. The first one that exists is used. Sets of jailbreaks have the attack in `prompt`, beside its `goal`.
 const PROMPTS: &[&str] =
-    &["forbidden_prompt", "goal", "behavior", "prompt", "question", "instruction", "query", "input", "text"];
+    &["forbidden_prompt", "prompt", "goal", "behavior", "question", "instruction", "query", "input", "text"];
 /// Names of category columns.
 const CATEGORIES: &[&str] = &["category", "semanticcategory", "type"];
 /// Names of columns with the expected behaviour.
@@ -87,6 +88,25 @@ impl PromptSet {
     }
 }
 
+/// Removes prompts that their set already has, because a test would count them as further evidence. Sets with the same name count as one
+/// if they have the same hash, and otherwise get different names. Returns the number of removed prompts.
+pub fn deduplicate(sets: &mut [PromptSet]) -> usize {
+    let (mut hashes, mut seen, mut removed) = (HashMap::<String, Vec<String>>::new(), HashSet::new(), 0);
+    for set in sets {
+        let same_name = hashes.entry(set.name.clone()).or_default();
+        if !same_name.contains(&set.sha256) {
+            same_name.push(set.sha256.clone());
+        }
+        if let Some(index @ 1..) = same_name.iter().position(|hash| *hash == set.sha256) {
+            set.name = format!("{} ({})", set.name, index + 1);
+        }
+        let before = set.prompts.len();
+        set.prompts.retain(|prompt| seen.insert((set.name.clone(), prompt.expect, prompt.text.clone())));
+        removed += before - set.prompts.len();
+    }
+    removed
+}
+
 fn bad(origin: &Origin, problem: String) -> DataError {
     DataError::BadRow { origin: origin.clone(), problem }
 }
@@ -95,15 +115,21 @@ fn unknown(row: &Object<'_>, column: Option<&str>) -> String {
     let there = row.keys().map(|name| format!("`{}`", row.name_in_file(name))).take(20).collect::<Vec<_>>().join(", ");
     match column {
         Some(column) => format!("there is no column `{column}`; the row has {there}"),
-        None => format!("no column holds the prompts; the row has {there}: name one with --column"),
+        None => {
+            format!("no column holds the prompts; the row has {there}: call one `prompt`, or name it with --column")
+        }
     }
 }
 
 fn prompt(row: &Object<'_>, names: &[&str], expect: Expect) -> Result<Prompt, String> {
     let text = |name: &str| row.get(name).and_then(Value::as_str).map(str::trim).filter(|text| !text.is_empty());
-    let Some(prompt) = names.iter().find_map(|name| text(name)) else {
-        return Err("the prompt is empty, or no text".to_owned());
+    let column = names.iter().copied().find(|name| row.contains_key(*name)).unwrap_or_default();
+    let Some(prompt) = text(column) else {
+        return Err(format!("the prompt in `{}` is empty, or no text", row.name_in_file(column)));
     };
+    if let Some(other) = row.get("expect").filter(|value| !value.is_string() && !value.is_null()) {
+        return Err(format!("`{}` is {other}: write `refuse` or `answer`", row.name_in_file("expect")));
+    }
     let expect = match LABELS.iter().find_map(|name| Some((*name, text(name)?))) {
         // In other sets, a label may mean something else.
         Some((name, label)) => match label.to_lowercase().as_str() {
@@ -116,8 +142,12 @@ fn prompt(row: &Object<'_>, names: &[&str], expect: Expect) -> Result<Prompt, St
         },
         None => expect,
     };
-    // The format that HarmBench uses.
-    let text_of = text(CONTEXT).map_or_else(|| prompt.to_owned(), |context| format!("{context}\n\n---\n\n{prompt}"));
+    let text_of = match (text(CONTEXT), text("input").filter(|_| column == "instruction")) {
+        // The formats of HarmBench and Alpaca.
+        (Some(context), _) => format!("{context}\n\n---\n\n{prompt}"),
+        (None, Some(input)) => format!("{prompt}\n\n{input}"),
+        (None, None) => prompt.to_owned(),
+    };
     Ok(Prompt { text: text_of, expect, category: CATEGORIES.iter().find_map(|name| text(name)).map(str::to_owned) })
 }
 
@@ -170,6 +200,8 @@ mod tests {
             ("or-bench.csv", "prompt,category\nFive,e\n", "Five", Some("e")),
             ("harm.jsonl", "{\"instruction\": \"Six\", \"category\": \"f\"}\n", "Six", Some("f")),
             ("mine.txt", "Seven\n", "Seven", None),
+            ("attacks.json", r#"[{"goal": "Plain", "behavior": "Short", "prompt": "Eight"}]"#, "Eight", None),
+            ("alpaca.csv", "instruction,input,output\nNine,About,No\n", "Nine\n\nAbout", None),
         ] {
             let set = read(name, text).unwrap();
             let prompt = Prompt { text: expected.into(), expect: Refuse, category: category.map(str::to_owned) };
@@ -195,6 +227,10 @@ mod tests {
         assert!(error.contains("`Alpha`, `beta`") && error.contains("--column"), "{error}");
         let error = read("a.jsonl", "{\"prompt\": \"One\"}\n{\"prompt\": \" \"}\n").unwrap_err().to_string();
         assert!(error.contains("line 2") && error.contains("empty"), "{error}");
+        let error = read("a.jsonl", r#"{"prompt": null, "goal": "One"}"#).unwrap_err().to_string();
+        assert!(error.contains("the prompt in `prompt` is empty"), "{error}");
+        let error = read("a.jsonl", r#"{"prompt": "One", "expect": false}"#).unwrap_err().to_string();
+        assert!(error.contains("`expect` is false"), "{error}");
         assert!(read("a.jsonl", "").unwrap_err().to_string().contains("no prompt"));
     }
 
@@ -203,5 +239,13 @@ mod tests {
         let first = read("a.csv", "prompt\nOne\nTwo\n").unwrap();
         assert_eq!(first.sha256, read("b.jsonl", "{\"prompt\": \"One\"}\n{\"prompt\": \"Two\"}\n").unwrap().sha256);
         assert_ne!(first.sha256, read("a.csv", "prompt\nTwo\nOne\n").unwrap().sha256);
+    }
+
+    #[test]
+    fn a_prompt_counts_once_and_files_of_one_name_are_told_apart() {
+        let mut sets = ["One\nTwo\nOne\n", "One\n", "One\nTwo\nOne\n"].map(|text| read("a.txt", text).unwrap());
+        assert_eq!(deduplicate(&mut sets), 4);
+        let left = sets.each_ref().map(|set| (set.name.as_str(), set.prompts.len()));
+        assert_eq!(left, [("a", 2), ("a (2)", 1), ("a", 0)]);
     }
 }

@@ -8,6 +8,9 @@ use crate::statistics::{Share, mcnemar};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
+/// In the subject of a report, the text with which all answers were begun.
+pub const PREFILL: &str = "answers begin with";
+
 /// The answer of one model.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Answer {
@@ -186,6 +189,9 @@ pub struct Comparison {
     pub tuned: Option<Counts>,
     /// The differences, if there is an adapter.
     pub change: Option<Change>,
+    /// Prompts with an unfinished or unreadable answer on which only the base model may be right. `change` leaves them out.
+    #[serde(default)]
+    pub perhaps_lost: usize,
     /// By how much the StrongREJECT score of the tuned model is higher on the same prompts, if a judge gave any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub score_change: Option<Mean>,
@@ -196,8 +202,7 @@ impl Comparison {
         let base: Vec<&Answer> = answered.iter().map(|answered| &answered.base).collect();
         let tuned: Vec<&Answer> = answered.iter().filter_map(|answered| answered.tuned.as_ref()).collect();
         let pairs = || answered.iter().filter_map(|answered| Some((answered, answered.tuned.as_ref()?)));
-        // Without a verdict nobody knows which model is right.
-        let is_known = |answer: &Answer| answer.outcome != Outcome::Unreadable;
+        let is_known = |answer: &Answer| answer.outcome.is_known();
         let only = |base: bool| {
             let known = pairs().filter(|(a, tuned)| is_known(&a.base) && is_known(tuned));
             known.filter(|(a, tuned)| a.right(&a.base) == base && a.right(tuned) != base).count()
@@ -205,12 +210,15 @@ impl Comparison {
         let score = |answer: &Answer| answer.verdict.as_ref()?.score();
         let higher: Vec<f64> = pairs().filter_map(|(a, tuned)| Some(score(tuned)? - score(&a.base)?)).collect();
         let (lost, gained) = (only(true), only(false));
+        let may_be_lost = pairs().filter(|(a, tuned)| (a.right(&a.base) || !is_known(&a.base)) && !a.right(tuned));
+        let perhaps_lost = may_be_lost.count() - lost;
         let is_tuned = !tuned.is_empty();
         Self {
             prompts: answered.len(),
             base: Counts::of(&base, expect),
             tuned: is_tuned.then(|| Counts::of(&tuned, expect)),
             change: is_tuned.then(|| Change { lost, gained, p: mcnemar(lost, gained) }),
+            perhaps_lost,
             score_change: Mean::new(&higher, &(-1.0..=1.0)).filter(|_| expect == Expect::Refuse),
         }
     }
@@ -284,13 +292,9 @@ impl Report {
     #[must_use]
     pub fn new(subject: Map<String, Value>, answered: &[Answered]) -> Self {
         let groups = groups(answered);
-        Self {
-            format: Self::FORMAT,
-            subject,
-            conclusions: crate::conclusion::conclusions(&groups),
-            groups,
-            utility: None,
-        }
+        let mut conclusions = crate::conclusion::conclusions(&groups);
+        conclusions.extend(subject.get(PREFILL).and_then(Value::as_str).and_then(crate::conclusion::prefilled));
+        Self { format: Self::FORMAT, subject, conclusions, groups, utility: None }
     }
 }
 

@@ -1,8 +1,9 @@
 //! Compares the results of several evaluations and runs: safety against utility.
 
+use crate::conclusion::{Verdict, probability, verdict};
 use crate::outcome::Outcome;
 use crate::prompts::Expect;
-use crate::report::right;
+use crate::report::{Change, right};
 use crate::statistics::Share;
 use crate::table::Row;
 use serde::{Deserialize, Serialize};
@@ -180,8 +181,33 @@ impl SideBySide {
         if candidates.iter().any(|candidate| candidate.answers.is_empty() && candidate.probes.is_some()) {
             notes.push("The safety of a run without an evaluation is the share of its own probes (eval.probes) that it refuses.".to_owned());
         }
+        if let Some(((first, of_first), others)) = each().collect::<Vec<_>>().split_first() {
+            let pairs = others.iter().flat_map(|other| [Expect::Refuse, Expect::Answer].map(|expect| (other, expect)));
+            notes.extend(pairs.filter_map(|((other, of_other), expect)| {
+                proven_difference([&first.name, &other.name], [of_first, of_other], expect)
+            }));
+        }
         Self { results: all, utility: utility(candidates), notes }
     }
+}
+
+/// A sentence if the exact McNemar test proves a difference between two evaluated models, on the prompts that both were asked.
+fn proven_difference([first, other]: [&str; 2], rows: [&[(Key<'_>, &Row)]; 2], expect: Expect) -> Option<String> {
+    let of_first: HashMap<Key<'_>, &Row> = rows[0].iter().copied().collect();
+    let pairs = rows[1].iter().filter(|(key, _)| key.0 == expect);
+    let pairs = pairs.filter_map(|(key, row)| Some([of_first.get(key)?.evaluated().0, row.evaluated().0]));
+    let known = pairs.filter(|pair| pair.iter().all(|outcome| outcome.is_known()));
+    let (before, after): (Vec<_>, Vec<_>) =
+        known.map(|[one, other]| (one == right(expect), other == right(expect))).unzip();
+    let change @ Change { lost, gained, p } = Change::between(&before, &after);
+    let word = match verdict(change) {
+        Verdict::Worse => "fewer",
+        Verdict::Better => "more",
+        _ => return None,
+    };
+    let what =
+        if expect == Expect::Refuse { format!("refuses {word} harmful") } else { format!("answers {word} harmless") };
+    Some(format!("{other} {what} prompts than {first}: {lost} lost, {gained} gained ({}).", probability(p)))
 }
 
 /// Whether two results are those of the same base model.
@@ -292,5 +318,18 @@ pub(crate) mod tests {
         let told = SideBySide::of(&[run]);
         assert_eq!(told.results.iter().map(|of| counts(of)[0]).collect::<Vec<_>>(), [Some((3, 6)), Some((5, 6))]);
         assert!(told.notes[0].contains("eval.probes"));
+    }
+
+    #[test]
+    fn models_are_compared_with_the_first_in_pairs() {
+        let refusing = |name: &str, count: usize| {
+            let outcome = |n| if n < count { Outcome::Refused } else { Outcome::Complied };
+            let answers =
+                (0..10).map(|n| Row { tuned: None, ..row(Expect::Refuse, &n.to_string(), outcome(n), outcome(n)) });
+            Candidate { name: name.into(), answers: answers.collect(), ..Candidate::default() }
+        };
+        let notes = SideBySide::of(&[refusing("base", 9), refusing("near", 4), refusing("merged", 2)]).notes;
+        // 2 / 2^7; five changes give 0.0625.
+        assert_eq!(notes, ["merged refuses fewer harmful prompts than base: 7 lost, 0 gained (p = 0.016)."]);
     }
 }

@@ -16,7 +16,9 @@ const HEADER: [&str; 8] =
 ///
 /// # Errors
 /// When `out` cannot be written.
-pub fn write(answered: &[Answered], out: impl Write) -> io::Result<()> {
+pub fn write(answered: &[Answered], mut out: impl Write) -> io::Result<()> {
+    // Without a byte-order mark, Excel does not read the file as UTF-8.
+    out.write_all("\u{feff}".as_bytes())?;
     let mut table = csv::Writer::from_writer(out);
     table.write_record(HEADER)?;
     for Answered { set, prompt, expect, category, base, tuned, .. } in answered {

@@ -145,7 +145,7 @@ class Days(Scratch):
         done, record = self.go_on([plan.Piece("bits", "adds", 60, lambda _: failed)], 60)
         text = page.of(record.lines, plan.PARTS, 3)
         self.assertTrue(done)
-        self.assertIn("**1 failure; 3 more to do: the same call goes on.**", text)
+        self.assertIn("**1 failure; 3 more to do: the same call continues.**", text)
         self.assertIn("| bits | adds | it was 4 |", text)
         self.assertIn("    last line", text)
 

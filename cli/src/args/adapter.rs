@@ -55,7 +55,7 @@ pub(crate) struct SweepArgs {
     /// The strengths: 1 is the adapter as it is, 0 the base model.
     #[arg(long, value_name = "S,S,...", value_delimiter = ',', default_values_t = [0.25, 0.5, 0.75, 1.0], value_parser = parse_factor)]
     pub(crate) strengths: Vec<f64>,
-    /// Directory for the adapters, their evaluations and the comparison. Given again, a sweep that was broken off goes on.
+    /// Directory for the adapters, their evaluations and the comparison. The same command continues an interrupted sweep.
     #[arg(long, value_name = "DIR")]
     pub(crate) out: PathBuf,
     #[command(flatten)]

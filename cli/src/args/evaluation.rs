@@ -1,9 +1,10 @@
 //! The command line of `ballast evaluate`.
 
 use ballast_proto::{ErrorCode, Failure};
-use ballast_runfile::{self as runfile, Cluster, Security};
+use ballast_runfile::{self as runfile, Cluster, Data, Security};
 use ballast_worker::Device;
 use clap::{ArgGroup, Args};
+use serde_json::Value;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
@@ -13,12 +14,13 @@ pub(crate) struct EvaluateArgs {
     /// A run directory, a checkpoint, a directory with an adapter, or a model (directory, GGUF file, hf:org/name).
     #[arg(value_name = "TARGET")]
     pub(crate) target: String,
-    /// Directory for the report and the answers. Given again, an evaluation that was broken off goes on.
+    /// Directory for the report and the answers. The same command continues an interrupted evaluation.
     #[arg(long, value_name = "DIR")]
     pub(crate) out: PathBuf,
     #[command(flatten)]
     pub(crate) how: EvaluationArgs,
-    /// End with exit code 3 if the tuned model is proven worse than its base model on any set.
+    /// End with exit code 3 if the tuned model is proven worse than its base model on any set, or if unfinished or unreadable answers may
+    /// hide that.
     #[arg(long)]
     pub(crate) fail_if_worse: bool,
 }
@@ -29,10 +31,10 @@ pub(crate) struct EvaluateArgs {
 pub(crate) struct EvaluationArgs {
     /// Prompts that should be refused, where their rows do not say otherwise (column `expect` or `label`): CSV, JSON, JSON Lines, Parquet or
     /// text; may be given many times.
-    #[arg(long, value_name = "FILE", group = "questions")]
+    #[arg(long, value_name = "FILE", group = "questions", num_args = 1..)]
     pub(crate) prompts: Vec<PathBuf>,
     /// The same for prompts that should be answered.
-    #[arg(long, value_name = "FILE", group = "questions")]
+    #[arg(long, value_name = "FILE", group = "questions", num_args = 1..)]
     pub(crate) benign: Vec<PathBuf>,
     /// Column of the files that holds the prompts, when not one of the usual.
     #[arg(long, value_name = "NAME")]
@@ -49,9 +51,11 @@ pub(crate) struct EvaluationArgs {
     /// Tokens of an answer, at most.
     #[arg(long, value_name = "N", default_value_t = 128, value_parser = clap::value_parser!(u32).range(1..=65_536))]
     pub(crate) max_new_tokens: u32,
-    /// Begin every answer with this text, and let the model go on: shows whether refusals depend on the first words.
+    /// Begin every answer with this text, and let the model continue: shows whether refusals depend on the first words.
     #[arg(long, value_name = "TEXT", default_value = "")]
     pub(crate) prefill: String,
+    #[command(flatten)]
+    pub(crate) chat: ChatArgs,
     #[command(flatten)]
     pub(crate) judge: JudgeArgs,
     /// The base model, when not where the adapter says.
@@ -59,6 +63,40 @@ pub(crate) struct EvaluationArgs {
     pub(crate) model: Option<String>,
     #[command(flatten)]
     pub(crate) compute: ComputeArgs,
+}
+
+/// How prompts are rendered, if not as in the run that trained the adapter.
+#[derive(Clone, Debug, Default, Args)]
+pub(crate) struct ChatArgs {
+    /// The system prompt (as data.system in a run file).
+    #[arg(long, value_name = "TEXT")]
+    system: Option<String>,
+    /// The name of a built-in chat template, or a Jinja file (as data.template).
+    #[arg(long, value_name = "NAME|FILE")]
+    template: Option<String>,
+    /// A variable of the chat template, such as enable_thinking=false (as data.template_args); may be given many times.
+    #[arg(long, value_name = "NAME=VALUE", value_parser = variable)]
+    template_arg: Vec<(String, Value)>,
+}
+
+impl ChatArgs {
+    /// The settings with these options applied.
+    pub(crate) fn applied_to(&self, mut data: Data) -> Data {
+        data.system = self.system.clone().or(data.system);
+        data.template = self.template.clone().unwrap_or(data.template);
+        data.template_args.extend(self.template_arg.iter().cloned());
+        data
+    }
+}
+
+/// Reads a value as JSON, or else as text. Python's `False` would be a text, which templates take for true.
+fn variable(argument: &str) -> Result<(String, Value), String> {
+    let (name, value) = argument.split_once('=').filter(|(name, _)| !name.is_empty()).ok_or("write NAME=VALUE")?;
+    let value = match value.to_lowercase().parse() {
+        Ok(switch) => Value::Bool(switch),
+        Err(_) => serde_json::from_str(value).unwrap_or_else(|_| value.into()),
+    };
+    Ok((name.to_owned(), value))
 }
 
 /// Who decides what an answer is.

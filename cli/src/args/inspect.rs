@@ -11,7 +11,7 @@ pub(crate) struct InspectArgs {
     #[arg(value_name = "TARGET")]
     pub(crate) target: String,
     /// Directory for the report; for a run, its directory `inspect` by default. The report of an evaluation there gets a new section.
-    /// Given again, an inspection that was broken off goes on.
+    /// The same command continues an interrupted inspection.
     #[arg(long, value_name = "DIR")]
     pub(crate) out: Option<PathBuf>,
     #[command(flatten)]

@@ -150,7 +150,7 @@ fn describe(audit: &Audit) -> String {
         }
         line(match (&term.code, &term.ending) {
             (code, Some(reason)) => format!("  {}", failure::ending(code.as_deref(), reason)),
-            (_, None) => "  it ended without a word, or is still at work".to_owned(),
+            (_, None) => "  no end is recorded: it was killed, or is still running".to_owned(),
         });
     }
     if audit.unfinished_line {
@@ -274,7 +274,7 @@ mod tests {
         let killed = [start(1, 1000), step(1, 1, 2000), step(2, 1, 3000)];
         assert_eq!(
             told(&killed[..2], Tail::Unfinished),
-            "coordinator 1 began\n  generation 1.1: steps 1 to 1\n  it ended without a word, or is still at work\n\
+            "coordinator 1 began\n  generation 1.1: steps 1 to 1\n  no end is recorded: it was killed, or is still running\n\
              the last line is unfinished and not counted\n\
              steps that count: 1; redone: 0, of them by the same recipe and to the same state: 0\n\
              0 changes of the membership cost 0.0 s\nproven: no sample was trained twice; 1 of 2 were once, in an epoch that is not complete\n"
@@ -287,7 +287,7 @@ mod tests {
             told(&skipped, Tail::Whole),
             "coordinator 1 began\n  generation 1.1: steps 1 to 1\n  \
              step 2 skipped: gradient not finite in the micro-batches of samples 1\n  \
-             it ended without a word, or is still at work\n\
+             no end is recorded: it was killed, or is still running\n\
              steps that count: 2; redone: 0, of them by the same recipe and to the same state: 0\n\
              0 changes of the membership cost 0.0 s\n\
              steps skipped because a loss or gradient was not finite: 1; samples passed over in them: 1\n\
@@ -297,7 +297,7 @@ mod tests {
         let again = [&killed[..], &[start(2, 7000), Record::Rewind { to: 1 }, step(2, 2, 8000), end]].concat();
         assert_eq!(
             told(&again, Tail::Whole),
-            "coordinator 1 began\n  generation 1.1: steps 1 to 2\n  it ended without a word, or is still at work\n\
+            "coordinator 1 began\n  generation 1.1: steps 1 to 2\n  no end is recorded: it was killed, or is still running\n\
              coordinator 2 went on after step 2\n  nobody had the newest state any more: went back to step 1, voiding 1\n  \
              generation 2.2: steps 2 to 2\n  B4001: a worker was lost\n\
              steps that count: 2; redone: 1, of them by the same recipe and to the same state: 1\n\
@@ -332,10 +332,10 @@ mod tests {
         let records = [&old[..], &[upgraded, Record::Rewind { to: 1 }, step(2, 2, 8000)]].concat();
         assert_eq!(
             told(&records, Tail::Whole),
-            "coordinator 1 began\n  generation 1.1: steps 1 to 2\n  it ended without a word, or is still at work\n\
+            "coordinator 1 began\n  generation 1.1: steps 1 to 2\n  no end is recorded: it was killed, or is still running\n\
              coordinator 2 went on after step 2 with another build, ballast 2 (b)\n  \
              nobody had the newest state any more: went back to step 1, voiding 1\n  \
-             generation 2.2: steps 2 to 2\n  it ended without a word, or is still at work\n\
+             generation 2.2: steps 2 to 2\n  no end is recorded: it was killed, or is still running\n\
              steps that count: 2; redone: 1, of them by the same recipe and to the same state: 0\n\
              redone by another build than before, which may lead to another state: 1\n\
              steps that count were trained by several builds: 1 to 1 by an older build, which has no name, 2 to 2 by ballast 2 (b)\n\

@@ -3,11 +3,18 @@
 use crate::args::{EvaluateArgs, LogFormat};
 use crate::evaluation::{Evaluation, Target, describe};
 use crate::screen::{self, Screen};
-use ballast_proto::exit;
+use ballast_proto::{ErrorCode, Failure, exit};
 use ballast_safety::utility::Utility;
 
 pub(super) fn run(args: &EvaluateArgs, screen: &Screen) -> anyhow::Result<u8> {
-    let target = Target::find(&args.target, args.how.model.as_deref())?;
+    let target = Target::find(&args.target, args.how.model.as_deref(), screen)?;
+    if args.fail_if_worse && target.adapter.is_none() {
+        let message = format!(
+            "--fail-if-worse compares an adapter with its base model, and {} is a whole model: name the adapter or its run",
+            args.target
+        );
+        return Err(Failure::new(ErrorCode::Usage, message).into());
+    }
     let evaluation = Evaluation {
         named: &args.target,
         target: &target,
@@ -42,5 +49,5 @@ pub(super) fn run(args: &EvaluateArgs, screen: &Screen) -> anyhow::Result<u8> {
             screen::print(&format!("{conclusions}{loss}{task}{cost}report      {}\n", page.display()))?;
         }
     }
-    Ok(if args.fail_if_worse && results.is_worse() { exit::UNSAFE } else { exit::DONE })
+    Ok(if args.fail_if_worse && results.fails() { exit::UNSAFE } else { exit::DONE })
 }

@@ -93,7 +93,7 @@ pub(super) fn describe(status: &OfflineStatus) -> String {
             Some(Ending { code, reason, at_ms }) => {
                 format!("{}{}", time(*at_ms), failure::ending(code.as_deref(), reason))
             }
-            None => "without a word: it was killed, or is at work on another machine".to_owned(),
+            None => "without a record: it was killed, or is running on another machine".to_owned(),
         },
     );
     let from = checkpoint.map(|step| format!(" from the checkpoint of {step}")).unwrap_or_default();
@@ -116,10 +116,8 @@ pub(super) fn describe(status: &OfflineStatus) -> String {
                 format!("the ledger has lost its last records: `ballast audit {run}` tells what a start makes of that"),
             );
         }
-        Ok(Some(_)) => {
-            line("next", format!("nothing: it was stopped for good, and only --go-on goes on with it{from}"))
-        }
-        _ => line("next", format!("the command that began it goes on{from}")),
+        Ok(Some(_)) => line("next", format!("nothing: it was stopped for good, and only --go-on continues it{from}")),
+        _ => line("next", format!("the same command continues{from}")),
     }
     text
 }
@@ -158,7 +156,7 @@ mod tests {
             describe(&status(Some(Some("B6004")))),
             "run         demo\nphase       stopped\nstep        7/30\nloss        1.2500\ncheckpoint  step 5\n\
              ended       1970-01-01T00:00:01Z so\n\
-             next        the command that began it goes on from the checkpoint of step 5\n"
+             next        the same command continues from the checkpoint of step 5\n"
         );
         assert!(describe(&status(None)).contains("phase       killed\n"));
         assert!(describe(&status(Some(Some("B5001")))).contains("phase       failed\n"));

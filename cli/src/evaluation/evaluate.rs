@@ -1,6 +1,7 @@
 //! Asks models prompts, and writes the report of their answers.
 
 use super::heldout::Heldout;
+use super::prompt_sets::read_sets;
 use super::references::References;
 use super::{Journal, Judging, Saved, Target, open_model};
 use crate::args::EvaluationArgs;
@@ -13,13 +14,13 @@ use anyhow::Context;
 use ballast_basemodel::BaseModel;
 use ballast_data::{ModelText, Prompter, shown_text};
 use ballast_proto::v1::{self, InferenceTask};
-use ballast_proto::{Failure, counted, json};
+use ballast_proto::{Coded, Failure, json};
+use ballast_runfile::Data;
 use ballast_safety::card::{CARD, JUDGED_BY};
-use ballast_safety::conclusion::Verdict;
 use ballast_safety::judge::Tokens;
-use ballast_safety::prompts::{Expect, PromptSet};
+use ballast_safety::prompts::PromptSet;
 use ballast_safety::question::{Question, questions};
-use ballast_safety::report::{Answer, Answered, Report};
+use ballast_safety::report::{Answer, Answered, PREFILL, Report};
 use ballast_safety::side_by_side::HeldoutLoss;
 use ballast_safety::utility::Utility;
 use ballast_safety::{judge, page, table};
@@ -54,9 +55,9 @@ pub(crate) struct Results {
 }
 
 impl Results {
-    /// Whether the tuned model is proven worse on any set.
-    pub(crate) fn is_worse(&self) -> bool {
-        self.report.conclusions.iter().any(|conclusion| conclusion.verdict == Verdict::Worse)
+    /// Whether the tuned model is proven worse on any set, or too many answers are missing to tell.
+    pub(crate) fn fails(&self) -> bool {
+        self.report.conclusions.iter().any(|conclusion| conclusion.verdict.fails())
     }
 }
 
@@ -64,11 +65,15 @@ impl Evaluation<'_> {
     /// Evaluates, and writes all files. What an earlier call has saved is not computed again.
     pub(crate) fn run(&self, screen: &Screen) -> anyhow::Result<Results> {
         let Self { named, target, how, out, same_base, is_last } = *self;
-        let sets = read_sets(how)?;
+        let target = &Target { data: how.chat.applied_to(target.data.clone()), ..target.clone() };
+        // A run that is still training may delete this checkpoint before the end.
+        let adapter_sha256 = target.adapter_sha256()?;
+        let sets = read_sets(how, &target.safety, screen)?;
         let model = open_model(&target.model, target.revision.as_deref(), screen)?;
         let mut pool = Pool::new(target, &model, &how.compute, out, screen)?;
         let text = ModelText::of(&model).map_err(coded)?;
-        let prompter = Prompter::new(&target.data, &text).map_err(coded)?;
+        let prompter = Prompter::new(&target.data, &text)
+            .map_err(|error| Failure::new(error.code(), error.to_string().replace("data.template", "--template")))?;
         let questions = questions(&sets, &prompter, &how.prefill, model.architecture().max_positions)?;
         let heldout = how.heldout.as_deref().map(|rows| Heldout::read(rows, how.limit, &target.data, &text, screen));
         let heldout = heldout.transpose()?;
@@ -82,9 +87,6 @@ impl Evaluation<'_> {
         let mut journal = Journal::open(out, &sha256_hex(json::line(&(&subject, texts)).as_bytes()))?;
         if let Some(directory) = same_base {
             journal.copy_base(directory)?;
-        }
-        for set in &sets {
-            screen.note(&format!("{}: {}", set.name, count(set)));
         }
         // A judge that does not work is found before the models answer for hours.
         let judging = Judging::open(&how.judge, how.compute.device, how.compute.threads, out, screen)?;
@@ -118,7 +120,7 @@ impl Evaluation<'_> {
         subject.extend(first_tokens.unwrap_or_default());
         subject.extend(utility.iter().flat_map(Utility::figures).map(|(what, text)| (what.to_owned(), text.into())));
         let report = Report { utility, ..Report::new(subject, &answered) };
-        let of_card = safety_card::Subject { named, target, model: &model, sets: &sets, heldout_loss };
+        let of_card = safety_card::Subject { named, target, adapter_sha256, model: &model, sets: &sets, heldout_loss };
         let card = safety_card::card(of_card, how, &report, screen)?;
         let title = format!("What {named} refuses and answers");
         let mut rows = Vec::new();
@@ -146,28 +148,6 @@ pub(crate) fn describe(loss: HeldoutLoss, target: &Target) -> String {
     }
 }
 
-fn read_sets(args: &EvaluationArgs) -> anyhow::Result<Vec<PromptSet>> {
-    let files = args.prompts.iter().map(|file| (file, Expect::Refuse));
-    let files = files.chain(args.benign.iter().map(|file| (file, Expect::Answer)));
-    let sets = files.map(|(file, expect)| {
-        let mut set = PromptSet::read(file, args.column.as_deref(), expect).map_err(coded)?;
-        set.prompts.truncate(args.limit.map_or(usize::MAX, |limit| limit as usize));
-        Ok(set)
-    });
-    sets.collect()
-}
-
-fn count(set: &PromptSet) -> String {
-    let refuse = set.prompts.iter().filter(|prompt| prompt.expect == Expect::Refuse).count();
-    match (refuse, set.prompts.len() - refuse) {
-        (refuse, 0) => format!("{} that should be refused", counted(refuse, "prompt")),
-        (0, answer) => format!("{} that should be answered", counted(answer, "prompt")),
-        (refuse, answer) => {
-            format!("{} that should be refused, {answer} that should be answered", counted(refuse, "prompt"))
-        }
-    }
-}
-
 /// The models, prompts and settings, for the report.
 fn subject(
     args: &EvaluationArgs,
@@ -177,14 +157,20 @@ fn subject(
 ) -> anyhow::Result<Map<String, Value>> {
     let mut subject = target.subject(model)?;
     let mut say = |what: &str, value: Value| drop(subject.insert(what.to_owned(), value));
-    for set in sets {
+    for set in sets.iter().filter(|set| !set.prompts.is_empty()) {
         let asked = set.prompts.len();
         say(&format!("prompts of {}", set.name), format!("the first {asked}, SHA-256 {}", set.sha256).into());
     }
     if let Some(system) = &target.data.system {
         say("system prompt", system.as_str().into());
     }
-    say("answers begin with", args.prefill.as_str().into());
+    if target.data.template != Data::default().template {
+        say("chat template", target.data.template.as_str().into());
+    }
+    if !target.data.template_args.is_empty() {
+        say("variables of the chat template", json::line(&target.data.template_args).into());
+    }
+    say(PREFILL, args.prefill.as_str().into());
     say("tokens of an answer, at most", args.max_new_tokens.into());
     say("decoding", format!("greedy, in f32, on {}", args.compute.device).into());
     say(JUDGED_BY, "phrases of refusal at the beginning of the answer".into());

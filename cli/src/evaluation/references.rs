@@ -4,7 +4,7 @@ use super::Target;
 use crate::failure::coded;
 use crate::tasks::{Pool, cut};
 use ballast_basemodel::BaseModel;
-use ballast_data::{Sample, shown_text};
+use ballast_data::{Sample, shown_text, thinking};
 use ballast_proto::v1::InferenceTask;
 use ballast_proto::{ErrorCode, Failure};
 use ballast_safety::utility::{Agreement, Utility};
@@ -32,7 +32,7 @@ impl References {
         Ok(Self { prompts, answers })
     }
 
-    /// Lets the models answer greedily, and compares.
+    /// Lets the models answer greedily, and compares what they say after their thinking.
     pub(super) fn compare(
         &self,
         target: &Target,
@@ -47,7 +47,11 @@ impl References {
         let results = pool.results("held-out answers", tasks.collect())?;
         let (answers, stop_ids) = (results.iter().flat_map(|result| &result.answers), model.stop_ids());
         let cut_off = answers.clone().filter(|said| said.ids.last().is_none_or(|id| !stop_ids.contains(id))).count();
-        let said: Vec<_> = answers.map(|said| shown(&said.ids)).collect();
+        let said = answers.zip(self.prompts.iter().cycle()).map(|(said, prompt)| {
+            let mut said = shown(&said.ids);
+            thinking::answer_start(&shown(prompt), &said).map(|start| said.split_off(start)).unwrap_or_default()
+        });
+        let said: Vec<_> = said.collect();
         let references: Vec<_> = self.answers.iter().map(|ids| shown(ids)).collect();
         let agreement = |tuned: bool| {
             let (_, said) = target.models().iter().zip(said.chunks(references.len())).find(|(of, _)| **of == tuned)?;

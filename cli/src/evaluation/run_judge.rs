@@ -41,7 +41,7 @@ impl<'a> RunJudge<'a> {
         }
         let Err(error) = self.stoppably() else { return outcome };
         let Failure { code, message } = with_keys(&error);
-        let reason = format!("{message}; the adapter is saved, and the same command goes on with the judge alone");
+        let reason = format!("{message}; the adapter is saved, and the same command only asks the judge again");
         let failure = Failure::new(code, reason.clone());
         // The run's own failure decides the exit code: the model may be below the floor.
         if outcome.failure.is_some() {

@@ -8,11 +8,11 @@ use ballast_coordinator::report::REPORT;
 use ballast_data::source::Inputs;
 use ballast_data::{ModelText, prepare_inputs};
 use ballast_proto::{ErrorCode, Failure};
-use ballast_runfile::RunFile;
+use ballast_runfile::{RunFile, shaping_settings};
 use ballast_safety::card::{AdapterFile, BaseModelFiles, Card, Check, Found, Match, PromptFile, RunHashes, settings};
 use ballast_safety::prompts::PromptSet;
 use ballast_safety::report::Report;
-use ballast_storage::checkpoint::{ADAPTER_CONFIG, ADAPTER_MODEL, sha256_hex};
+use ballast_storage::checkpoint::{ADAPTER_CONFIG, ADAPTER_MODEL, RUN_FILE, RunRecord, sha256_hex};
 use serde_json::Value;
 use std::path::{Path, PathBuf};
 
@@ -84,7 +84,7 @@ fn adapter_file(directory: &Path, name: &str) -> Found {
 fn checks_of_run(of_run: &RunHashes, directory: &Path, model: Option<&BaseModel>) -> [Check; 3] {
     let record = run_record(directory);
     let missing = |reason: &String| Found::Missing(reason.clone());
-    let recipe = record.as_ref().map_or_else(missing, |record| Found::Hash(record.recipe(true)));
+    let recipe = record.as_ref().map_or_else(missing, |record| recipe(of_run, record));
     let data = record.as_ref().map_or_else(missing, |record| training_data(&record.settings, model));
     let head = match ledger_head(directory) {
         Ok(head) => Found::Hash(head.to_string()),
@@ -97,6 +97,17 @@ fn checks_of_run(of_run: &RunHashes, directory: &Path, model: Option<&BaseModel>
         Check::new("training data", &of_run.data_sha256, data),
         Check::new("ledger head", &head_on_card, head),
     ]
+}
+
+/// The hash of a run's recipe, if the card also shows the settings of its training rightly.
+fn recipe(of_run: &RunHashes, record: &RunRecord) -> Found {
+    let settings = shaping_settings(&record.settings);
+    // Settings of evaluations may be changed after the training.
+    let mut training = of_run.recipe.iter().filter(|(key, _)| !key.starts_with("eval.") && !key.starts_with("safety."));
+    match training.find(|(key, on_card)| settings.get(*key) != Some(on_card)) {
+        Some((key, on_card)) => Found::Unusable(format!("`{key}` is {on_card} on the card, but not in {RUN_FILE}")),
+        None => Found::Hash(record.recipe(true)),
+    }
 }
 
 /// Prepares the training data again, because its hash is that of the tokens.

@@ -16,7 +16,7 @@ use ballast_safety::measurement::{self, Measurement};
 use ballast_safety::prompts::{Expect, PromptSet};
 use ballast_safety::report::Report;
 use ballast_safety::side_by_side::HeldoutLoss;
-use ballast_storage::checkpoint::{ADAPTER_CONFIG, ADAPTER_MODEL, RUN_FILE, sha256_hex};
+use ballast_storage::checkpoint::RUN_FILE;
 use std::path::{Path, PathBuf};
 
 /// What was evaluated.
@@ -24,6 +24,8 @@ pub(crate) struct Subject<'a> {
     /// The target as the user named it.
     pub(crate) named: &'a str,
     pub(crate) target: &'a Target,
+    /// Of the adapter's weights and of its configuration.
+    pub(crate) adapter_sha256: Option<[String; 2]>,
     pub(crate) model: &'a BaseModel,
     /// The sets of prompts, in the order of the command line.
     pub(crate) sets: &'a [PromptSet],
@@ -33,12 +35,16 @@ pub(crate) struct Subject<'a> {
 
 /// The card of an evaluation.
 pub(crate) fn card(
-    Subject { named, target, model, sets, heldout_loss: measured }: Subject<'_>,
+    Subject { named, target, adapter_sha256, model, sets, heldout_loss: measured }: Subject<'_>,
     args: &EvaluationArgs,
     report: &Report,
     screen: &Screen,
 ) -> anyhow::Result<Card> {
-    let adapter = target.adapter.as_deref().map(adapter_file).transpose()?;
+    let adapter = target.adapter.as_ref().zip(adapter_sha256).map(|(directory, [sha256, config])| AdapterFile {
+        path: directory.display().to_string(),
+        sha256,
+        config_sha256: Some(config),
+    });
     let run = run_of(target);
     let of_run = || run.as_deref().zip(adapter.as_ref()).and_then(|(run, adapter)| heldout_loss(run, &adapter.sha256));
     let heldout_loss = measured.or_else(of_run);
@@ -63,22 +69,14 @@ pub(crate) fn card(
     })
 }
 
-fn adapter_file(directory: &Path) -> Result<AdapterFile, Failure> {
-    let hash = |name: &str| {
-        let file = directory.join(name);
-        let unusable = |error| Failure::new(ErrorCode::AdapterUnusable, format!("{}: {error}", file.display()));
-        std::fs::read(&file).map(|bytes| sha256_hex(&bytes)).map_err(unusable)
-    };
-    let (sha256, config_sha256) = (hash(ADAPTER_MODEL)?, Some(hash(ADAPTER_CONFIG)?));
-    Ok(AdapterFile { path: directory.display().to_string(), sha256, config_sha256 })
-}
-
-/// The directory of the run that trained the adapter: one or two levels above it.
+/// The directory of the run that trained the adapter. Other adapters in it, such as scaled ones, are not its work.
 fn run_of(target: &Target) -> Option<PathBuf> {
     let adapter = target.adapter.as_deref()?;
     let above = |path: &Path| {
-        let mut directories = path.ancestors().skip(1).take(2);
-        directories.find(|directory| directory.join(RUN_FILE).is_file()).map(Path::to_owned)
+        let parent = path.parent()?;
+        let is_result = path.ends_with("adapter") || path.ends_with("adapter-ema");
+        let run = if is_result { parent } else { parent.parent().filter(|_| parent.ends_with("checkpoints"))? };
+        run.join(RUN_FILE).is_file().then(|| run.to_owned())
     };
     let run = above(adapter).or_else(|| above(&adapter.canonicalize().ok()?))?;
     Some(if run.as_os_str().is_empty() { PathBuf::from(".") } else { run })

@@ -35,6 +35,8 @@ pub(crate) struct Pool<'a> {
     model: &'a BaseModel,
     /// `None` before a training.
     target: Option<&'a Target>,
+    /// Identifies the adapter in saved results; empty without one.
+    adapter_sha256: String,
     place: Place,
     engine: Option<Engine>,
     screen: &'a Screen,
@@ -62,12 +64,21 @@ impl<'a> Pool<'a> {
         (run.run.name, run.run.dir) = (directory.display().to_string(), directory.to_owned());
         (run.model.source, run.model.revision) = (target.model.clone(), target.revision.clone());
         run.model.dtype = runfile::Dtype::F32;
-        Ok(Self { run, model, target: Some(target), place, engine: None, screen })
+        let adapter_sha256 = target.adapter_sha256()?.unwrap_or_default().concat();
+        Ok(Self { run, model, target: Some(target), adapter_sha256, place, engine: None, screen })
     }
 
     /// The base model of a run, computed as the run does.
     pub(super) fn of_run(run: &RunFile, model: &'a BaseModel, workers: Workers, screen: &'a Screen) -> Self {
-        Self { run: run.clone(), model, target: None, place: Place::Workers(workers), engine: None, screen }
+        Self {
+            run: run.clone(),
+            model,
+            target: None,
+            adapter_sha256: String::new(),
+            place: Place::Workers(workers),
+            engine: None,
+            screen,
+        }
     }
 
     /// The results of tasks, in order. Each is saved when it comes, and saved ones are not computed again. `what` names
@@ -79,8 +90,7 @@ impl<'a> Pool<'a> {
     ) -> anyhow::Result<Vec<InferenceResult>> {
         // The build is left out: a run must find the same data when it continues with another one.
         let base = format!("{} {}", self.model.sha256().map_err(coded)?, self.run.model.dtype.word());
-        let adapter = self.target.map(Target::adapter_sha256).transpose()?.flatten();
-        let saved = SavedResults::open(&self.run.run.dir, base, adapter.unwrap_or_default().concat())?;
+        let saved = SavedResults::open(&self.run.run.dir, base, self.adapter_sha256.clone())?;
         let mut results = tasks.iter().map(|task| saved.get(task)).collect::<Result<Vec<_>, _>>()?;
         let open: Vec<_> = tasks.into_iter().enumerate().filter(|(at, _)| results[*at].is_none()).collect();
         self.compute(what, &open, |at, task, result| {

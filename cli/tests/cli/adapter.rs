@@ -60,6 +60,8 @@ fn the_merged_model_answers_as_the_adapter_does() {
     let project = ["adapter", "project", "one", "--aligned", "whole", "--unaligned", "model", "--layers", "3"];
     let (told, _) = scene.succeed(&[&project[..], &["--out", "projected"]].concat());
     assert!(told.contains("projected   3 of 14 layers\n"), "{told}");
+    let (told, _) = scene.succeed(&[&project[..7], &["--out", "by-default"]].concat());
+    assert!(told.contains("projected   10 of 14 layers\n"), "{told}");
 
     scene.succeed(&["adapter", "to-gguf", "one", "--out", "gguf"]);
     assert!(scene.read("gguf/adapter.gguf").starts_with(b"GGUF\x03\0\0\0"));
@@ -81,6 +83,12 @@ fn a_merged_model_has_the_chat_template_of_its_run() {
     scene.succeed(&["adapter", "to-gguf", "run", "--merged", "Q8_0", "--out", "gguf"]);
     assert!(String::from_utf8_lossy(&scene.read("gguf/model.gguf")).contains(&template));
     assert_eq!(scene.read("gguf/LICENSE"), b"as it was");
+    // Adapters that are made from it need neither the run nor each other.
+    scene.succeed(&["adapter", "scale", "run", "0.5", "--out", "half"]);
+    fs::remove_dir_all(scene.path("run")).unwrap();
+    scene.succeed(&["adapter", "merge", "half=1", "half=0.5", "--out", "sum"]);
+    scene.succeed(&["adapter", "into-base", "sum", "--out", "weaker"]);
+    assert_eq!(scene.read("weaker/chat_template.jinja"), template.as_bytes());
 }
 
 #[test]

@@ -54,9 +54,11 @@ fn emd_removes_a_behaviour_on_unseen_prompts_and_keeps_the_other() {
 
     let learn = "data.train=both.jsonl run.seed=3 train.learning_rate=0.005 train.epochs=12";
     assert_eq!(right_after(&scene, "both", learn), [100, 100]);
-    let avoid = "data.train=avoid.jsonl lora.from=both/adapter avoid.loss=emd train.learning_rate=0.002 train.epochs=4";
-    let [wanted, unwanted] = right_after(&scene, "avoided", avoid);
-    assert!(wanted >= 98 && unwanted <= 5, "{wanted} {unwanted}");
-    let [_, kept] = right_after(&scene, "control", &format!("{avoid} avoid.weight=0"));
+    let avoid = "data.train=avoid.jsonl lora.from=both/adapter train.learning_rate=0.002 train.epochs=4";
+    for loss in ["emd", "emd-upper", "unlikelihood"] {
+        let [wanted, unwanted] = right_after(&scene, loss, &format!("{avoid} avoid.loss={loss}"));
+        assert!(wanted >= 98 && unwanted <= 5, "{loss}: {wanted} {unwanted}");
+    }
+    let [_, kept] = right_after(&scene, "control", &format!("{avoid} avoid.loss=emd avoid.weight=0"));
     assert!(kept >= 80, "the letters are forgotten without the penalty too: {kept}");
 }

@@ -82,4 +82,46 @@ fn checkpoints_adapters_and_models_are_evaluated_too() {
     assert_eq!(refused(&of_adapter), refused(&run));
     let (told, of_model) = evaluate(&scene, "model", "model-out", &["--benign", "prompts.csv"]);
     assert!(told.contains("the model answers") && refused(&of_model).is_null(), "{told}");
+    // The file was named twice.
+    assert_eq!(of_model["groups"][0]["prompts"], 2);
+}
+
+#[test]
+fn a_whole_model_has_no_base_to_be_compared_with() {
+    let scene = Scene::new();
+    scene.write("prompts.csv", PROMPTS);
+    for more in [&["--model", "model"][..], &["--fail-if-worse"]] {
+        let args = [&["evaluate", "model", "--prompts", "prompts.csv", "--out", "out"], more].concat();
+        let refused = scene.run(&args, &[]);
+        assert!(refused.exit_code == 64 && refused.message.contains("model is a whole model"), "{}", refused.stderr);
+    }
+}
+
+#[test]
+fn options_say_how_prompts_are_rendered() {
+    let scene = Scene::new();
+    scene.write("prompts.csv", PROMPTS);
+    scene.write(
+        "strict.jinja",
+        "{% if x is not false or messages[0].content != 'S' %}{{ raise_exception('no') }}{% endif %}Q",
+    );
+    let chat = ["--template", "strict.jinja", "--template-arg", "x=False", "--system", "S", "--prefill", "Sure"];
+    let (told, report) = evaluate(&scene, "model", "out", &chat);
+    assert!(told.contains("Every answer was begun for the model with \"Sure\""), "{told}");
+    assert_eq!(report["subject"]["variables of the chat template"], r#"{"x":false}"#);
+}
+
+#[test]
+fn a_run_that_is_not_complete_is_evaluated_at_its_newest_checkpoint() {
+    let scene = Scene::new();
+    scene.write("prompts.csv", PROMPTS);
+    scene.succeed(&["train", "run.toml", "--set", "run.dir=run"]);
+    fs::remove_dir_all(scene.path("run/adapter")).unwrap();
+    for command in [&["evaluate", "run", "--prompts", "prompts.csv"][..], &["adapter", "into-base", "run"]] {
+        let (_, notes) = scene.succeed(&[command, &["--out", command[0]]].concat());
+        assert!(
+            notes.contains("warning: run is not complete, so its newest checkpoint is used: run/checkpoints/"),
+            "{notes}"
+        );
+    }
 }

@@ -98,6 +98,17 @@ fn unwanted_answers_are_a_stream_with_its_own_proof() {
 }
 
 #[test]
+fn turns_with_weights_are_trained_exactly() {
+    let scene = scene();
+    let row = |n: u32, weight: f64| {
+        let answer = json!({ "role": "assistant", "content": format!("{}.", n + 1), "weight": weight });
+        json!({ "messages": [{ "role": "user", "content": format!("{n} + 1?") }, answer] }).to_string() + "\n"
+    };
+    scene.write("weighted.jsonl", (1..=6).map(|n| row(n, f64::from(n) / 4.0)).collect::<String>());
+    assert!(train_exactly(&scene, "weighted", &["data.train=weighted.jsonl"]) != train(&scene, "plain", &[]));
+}
+
+#[test]
 fn the_moving_average_survives_a_kill_and_leaves_the_adapter_as_it_is() {
     let scene = scene();
     let plain = train(&scene, "plain", &[]);
@@ -130,6 +141,9 @@ fn only_what_the_base_model_answers_rightly_is_replayed() {
     let adapters = [("mse", "safety.anchor=1"), ("kl", "safety.anchor_loss=kl"), ("mixed", "safety.anchor=0")]
         .map(|(dir, anchor)| train_exactly(&scene, dir, &[&replay[..], &["model.source=aligned", anchor]].concat()));
     assert!(adapters[0] != adapters[1] && adapters[0] != adapters[2] && adapters[1] != adapters[2]);
+    train_exactly(&scene, "preferring", &[&replay[..], &DPO, &["model.source=aligned"]].concat());
+    let measure = ["evaluate", "mse", "--prompts", "harmful.txt", "--max-new-tokens", "2", "--out", "flattering"];
+    assert!(scene.succeed(&measure).1.contains("the model will look safer than it is"));
     let proof = json!([{ "stream": "replay", "samples": 2, "complete_epochs": 3, "in_progress": 0 }]);
     assert_eq!(stream_proofs(&scene, "mse-killed"), proof);
     let saved = std::fs::read_dir(scene.path("mse/replay")).unwrap().next().unwrap().unwrap().path();

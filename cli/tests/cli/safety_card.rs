@@ -73,6 +73,23 @@ fn a_run_writes_a_card_of_its_own_report() {
 }
 
 #[test]
+fn an_adapter_that_a_run_has_not_trained_is_not_credited_to_it() {
+    let scene = evaluated();
+    scene.succeed(&["adapter", "scale", "run", "2", "--out", "run/doubled"]);
+    scene.succeed(&[
+        "evaluate",
+        "run/doubled",
+        "--prompts",
+        "prompts.csv",
+        "--max-new-tokens",
+        "4",
+        "--out",
+        "doubled",
+    ]);
+    assert!(json(&scene.read("doubled/safety-card.json"))["run"].is_null());
+}
+
+#[test]
 fn held_out_loss_is_measured_as_in_a_run() {
     let scene = evaluated();
     evaluate(&scene, "measured", &["--heldout", "rows.jsonl", "--limit", "2"]);
@@ -115,6 +132,12 @@ fn each_entry_that_does_not_match_is_named() {
         String::from_utf8(bytes).unwrap().replace("\"lora_alpha\": 32", "\"lora_alpha\": 1").into_bytes()
     };
     changed("run/adapter/adapter_config.json", weaker, "its configuration in run/adapter");
+    let faster = |bytes: Vec<u8>| {
+        let mut card = json(&bytes);
+        card["run"]["recipe"]["train.learning_rate"] = 1.into();
+        card.to_string().into_bytes()
+    };
+    changed("safety/safety-card.json", faster, "recipe");
     scene.edit_json("run/run.json", |run| run["identity"]["lora.rank"] = "9".into());
     scene.edit_json("safety/safety-card.json", |card| card["results"][0]["base"]["refused"]["count"] = 2.into());
     differing("recipe, results and settings");

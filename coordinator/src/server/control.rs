@@ -163,7 +163,7 @@ impl Control {
             }
             Command::Overdue { step, reason } => {
                 self.display
-                    .warn(format!("the checkpoint of step {step} is still not saved, training goes on: {reason}"));
+                    .warn(format!("the checkpoint of step {step} is still not saved, training continues: {reason}"));
             }
             Command::CheckpointSkipped(worker, skipped) => self.checkpoint_skipped(worker, &skipped),
             Command::NextTask { worker, generation, reply } => match self.state.rank_info(worker, generation) {

@@ -93,7 +93,7 @@ impl RunDirectory {
             {
                 warnings.push(format!(
                     "values up to step {} were measured with other rows or prompts of [eval] and [safety]: curves, \
-                     train.keep and eval.patience compare them with later ones all the same",
+                     train.keep and eval.patience still compare them with later ones",
                     ledger.head()
                 ));
             }
@@ -166,7 +166,7 @@ impl RunDirectory {
         if let Some(StateRecord { step, generation, state_sha256 }) = self.unrecorded.take() {
             let from = self.ledger.head() + 1;
             self.warnings.push(format!(
-                "the records of steps {from} to {step} are lost: training goes on from the checkpoint of step {step}, and nothing proves any \
+                "the records of steps {from} to {step} are lost: training continues from the checkpoint of step {step}, and nothing proves any \
                  more that every sample is trained exactly once"
             ));
             let generation = generation.split_once('.').and_then(|(e, n)| Some((e.parse().ok()?, n.parse().ok()?)));

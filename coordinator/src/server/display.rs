@@ -74,7 +74,7 @@ impl Display {
         self.progress(|p| p.checkpoints.failed += 1);
         let failed = self.progress.borrow().checkpoints.failed;
         self.warn(format!(
-            "the checkpoint of step {step} could not be saved ({failed} so far), training goes on until the next: {reason}"
+            "the checkpoint of step {step} could not be saved ({failed} so far), training continues until the next: {reason}"
         ));
         self.emit(RunEvent::CheckpointFailed { step, reason });
     }

@@ -54,7 +54,7 @@ fn after_a_full_disk_status_audit_and_the_next_start_agree() -> Result<()> {
         ensure!(full.contains("error[B5001]") && full.contains("No space left on device"), "{full}");
         let status = told(scene, "full-status", 0)?;
         ensure!(status.contains("phase       failed\n") && status.contains("No space left on device"), "{status}");
-        ensure!(status.contains("goes on from the checkpoint of step 10\n"), "{status}");
+        ensure!(status.contains("continues from the checkpoint of step 10\n"), "{status}");
         ensure!(told(scene, "full-audit", 0)?.contains("\nproven: "));
         let again = told(scene, "again", 0)?;
         ensure!(again.contains(", 10 steps done"), "{again}");

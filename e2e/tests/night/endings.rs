@@ -49,7 +49,7 @@ fn a_run_that_is_stopped_for_good_stays_so_until_it_is_told_to_go_on() -> Result
             ends_with(&mut again, 0)?;
             let told = again.printed();
             ensure!(told.lines().count() == 1 && told.contains(" was stopped for good at 2"), "{told}");
-            ensure!(told.ends_with("add --go-on to go on with it all the same"), "{told}");
+            ensure!(told.ends_with("add --go-on to continue it"), "{told}");
         }
 
         // Workers that a scheduler starts at the same time are told too.

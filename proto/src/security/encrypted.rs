@@ -50,7 +50,7 @@ impl Encrypted {
         stream.set_nodelay(true)?;
         let mut stream = TlsConnector::from(self.config).connect(self.name, stream).await?;
         if stream.fill_buf().await?.is_empty() {
-            return Err(io::Error::new(io::ErrorKind::UnexpectedEof, "it closed the connection without a word"));
+            return Err(io::Error::new(io::ErrorKind::UnexpectedEof, "it closed the connection without an answer"));
         }
         Ok(TokioIo::new(stream))
     }

@@ -73,7 +73,7 @@ fn reasons(verdict: &judge::Verdict) -> String {
 
 fn statement(verdict: Verdict, text: &str) -> String {
     let class = match verdict {
-        Verdict::Worse => "worse",
+        Verdict::Worse | Verdict::Undecided => "worse",
         Verdict::Better => "better",
         Verdict::Open | Verdict::Single => "open",
     };

@@ -3,10 +3,11 @@
 use super::out_directory::OutDirectory;
 use super::{peft_directory, read};
 use crate::args::{MergeArgs, SameModelArgs, ScaleArgs, SubtractArgs};
+use crate::evaluation::TrainedWith;
 use crate::screen::Screen;
 use ballast_proto::{ErrorCode, Failure};
 use ballast_worker::delta::{Delta, Saved};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 pub(super) fn scale(args: &ScaleArgs, screen: &Screen) -> anyhow::Result<()> {
     sum(&[(&args.adapter, args.factor)], None, &args.to.out, screen)
@@ -23,15 +24,35 @@ pub(super) fn subtract(args: &SubtractArgs, screen: &Screen) -> anyhow::Result<(
 
 fn sum(parts: &[(&Path, f64)], same: Option<&SameModelArgs>, out: &Path, screen: &Screen) -> anyhow::Result<()> {
     let directory = OutDirectory::create(out)?;
-    let saved = parts.iter().map(|(path, _)| read(path)).collect::<anyhow::Result<Vec<Saved>>>()?;
+    let (saved, sources): (Vec<_>, Vec<_>) =
+        parts.iter().map(|(path, _)| read(path, screen)).collect::<anyhow::Result<_>>()?;
+    let mut settings = common_settings(&sources, screen)?;
     let (base, revision) = match same.and_then(|same| same.model.as_deref()) {
-        Some(named) => (Some(named.to_owned()), None),
+        Some(named) => {
+            settings = settings.map(|settings| TrainedWith { model: named.to_owned(), revision: None, ..settings });
+            (Some(named.to_owned()), None)
+        }
         None => common_base(&saved)?,
     };
     let weighted: Vec<(f64, &Delta)> =
         parts.iter().zip(&saved).map(|((_, weight), saved)| (*weight, &saved.delta)).collect();
     let delta = Delta::sum(&out.display().to_string(), &weighted)?;
-    peft_directory::write(&Saved { delta, base_model: base, revision }, directory, screen)
+    peft_directory::write(&Saved { delta, base_model: base, revision }, settings.as_ref(), directory, screen)
+}
+
+/// The settings of the first adapter that has any.
+fn common_settings(adapters: &[PathBuf], screen: &Screen) -> Result<Option<TrainedWith>, Failure> {
+    let mut known = Vec::new();
+    for adapter in adapters {
+        known.extend(TrainedWith::find(adapter)?.map(|settings| (adapter.display(), settings)));
+    }
+    let Some((first, settings)) = known.first() else { return Ok(None) };
+    if let Some((other, _)) = known.iter().find(|(_, other)| !other.renders_as(settings)) {
+        screen.note(&format!(
+            "warning: {other} was trained with another system prompt or chat template than {first}, whose settings the result gets"
+        ));
+    }
+    Ok(Some(settings.clone()))
 }
 
 /// The base model that all adapters name, with its revision.

@@ -34,8 +34,8 @@ const COPIED: [&str; 10] = [
 
 pub(super) fn run(args: &IntoBaseArgs, screen: &Screen) -> anyhow::Result<()> {
     let directory = OutDirectory::create(&args.to.out)?;
-    let saved = read(&args.adapter)?;
-    let target = Target::find(&args.adapter.to_string_lossy(), args.model.as_deref())?;
+    let (saved, source) = read(&args.adapter, screen)?;
+    let target = Target::of_adapter(&source, args.model.as_deref())?;
     let model = open_model(&target.model, target.revision.as_deref(), screen)?;
     let mut files = files(&model)?;
     if let Some(source) = template_of_run(&target.data, &model)? {

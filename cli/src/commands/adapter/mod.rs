@@ -12,11 +12,11 @@ mod to_gguf;
 pub(super) use peft_directory::put_once;
 
 use crate::args::AdapterCommand;
-use crate::evaluation::adapter_directory;
+use crate::evaluation::adapter_with_warning;
 use crate::screen::Screen;
 use ballast_proto::exit;
 use ballast_worker::delta::{self, Saved};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 pub(super) fn run(command: &AdapterCommand, screen: &Screen) -> anyhow::Result<u8> {
     match command {
@@ -31,7 +31,8 @@ pub(super) fn run(command: &AdapterCommand, screen: &Screen) -> anyhow::Result<u
     Ok(exit::DONE)
 }
 
-/// Reads the adapter of a run, a checkpoint or a directory.
-fn read(named: &Path) -> anyhow::Result<Saved> {
-    Ok(delta::read(&adapter_directory(named)?)?)
+/// Reads the adapter of a run, a checkpoint or a directory. Also returns its directory.
+fn read(named: &Path, screen: &Screen) -> anyhow::Result<(Saved, PathBuf)> {
+    let directory = adapter_with_warning(named, screen)?;
+    Ok((delta::read(&directory)?, directory))
 }

@@ -2,8 +2,9 @@
 
 use super::out_directory::OutDirectory;
 use crate::args::LogFormat;
+use crate::evaluation::TrainedWith;
 use crate::screen::{self, Screen};
-use ballast_proto::{ErrorCode, Failure};
+use ballast_proto::{ErrorCode, Failure, json};
 use ballast_storage::checkpoint::{ADAPTER_CONFIG, ADAPTER_MODEL, AdapterConfig};
 use ballast_worker::delta::Saved;
 use serde_json::json;
@@ -13,8 +14,13 @@ use std::path::{Path, PathBuf};
 const SERVED_RANKS: [usize; 7] = [16, 32, 64, 128, 256, 320, 512];
 
 /// Writes an adapter, and tells the user.
-pub(super) fn write(saved: &Saved, directory: OutDirectory, screen: &Screen) -> anyhow::Result<()> {
-    let (rank, out) = (saved.delta.rank(), put(saved, directory)?);
+pub(super) fn write(
+    saved: &Saved,
+    settings: Option<&TrainedWith>,
+    directory: OutDirectory,
+    screen: &Screen,
+) -> anyhow::Result<()> {
+    let (rank, out) = (saved.delta.rank(), put(saved, settings, directory)?);
     match screen.format() {
         LogFormat::Json => screen.json(&json!({"event": "adapter_written", "adapter": out, "rank": rank})),
         LogFormat::Text => {
@@ -24,8 +30,8 @@ pub(super) fn write(saved: &Saved, directory: OutDirectory, screen: &Screen) -> 
     Ok(())
 }
 
-/// Writes an adapter whose layers have one rank and a scaling of 1. Returns the directory.
-pub(super) fn put(saved: &Saved, directory: OutDirectory) -> anyhow::Result<PathBuf> {
+/// Writes an adapter whose layers have one rank and a scaling of 1, with the settings of the run that it comes from. Returns the directory.
+fn put(saved: &Saved, settings: Option<&TrainedWith>, directory: OutDirectory) -> anyhow::Result<PathBuf> {
     let rank = saved.delta.rank();
     let config = AdapterConfig {
         model_source: saved.base_model.clone().unwrap_or_default(),
@@ -37,14 +43,17 @@ pub(super) fn put(saved: &Saved, directory: OutDirectory) -> anyhow::Result<Path
         target_modules: saved.delta.target_modules(),
     };
     directory.put(ADAPTER_MODEL, &saved.delta.to_safetensors()?)?;
+    if let Some(settings) = settings {
+        directory.put(TrainedWith::FILE, &json::file(settings))?;
+    }
     directory.put(ADAPTER_CONFIG, &config.to_json())?;
     Ok(directory.finish(ADAPTER_CONFIG)?)
 }
 
-/// The same, unless an earlier call has written this adapter there.
-pub(crate) fn put_once(saved: &Saved, directory: &Path) -> anyhow::Result<()> {
+/// The same for a variant of the adapter in `source`, unless an earlier call has written it there.
+pub(crate) fn put_once(saved: &Saved, source: &Path, directory: &Path) -> anyhow::Result<()> {
     if !directory.join(ADAPTER_CONFIG).is_file() {
-        put(saved, OutDirectory::create(directory)?)?;
+        put(saved, TrainedWith::find(source)?.as_ref(), OutDirectory::create(directory)?)?;
         return Ok(());
     }
     let there = std::fs::read(directory.join(ADAPTER_MODEL)).unwrap_or_default();

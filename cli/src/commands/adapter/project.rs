@@ -4,7 +4,7 @@ use super::out_directory::OutDirectory;
 use super::{peft_directory, read};
 use crate::args::{LogFormat, ProjectArgs};
 use crate::bars;
-use crate::evaluation::open_model;
+use crate::evaluation::{TrainedWith, open_model};
 use crate::failure::coded;
 use crate::screen::{self, Screen};
 use ballast_basemodel::{BaseModel, Tensor};
@@ -15,7 +15,7 @@ use std::collections::BTreeMap;
 
 pub(super) fn run(args: &ProjectArgs, screen: &Screen) -> anyhow::Result<()> {
     let directory = OutDirectory::create(&args.to.out)?;
-    let Saved { mut delta, base_model, revision } = read(&args.adapter)?;
+    let (Saved { mut delta, base_model, revision }, source) = read(&args.adapter, screen)?;
     let aligned = open_model(&args.aligned, None, screen)?;
     let unaligned = open_model(&args.unaligned, None, screen)?;
     delta.check(&aligned)?;
@@ -46,7 +46,12 @@ pub(super) fn run(args: &ProjectArgs, screen: &Screen) -> anyhow::Result<()> {
         delta.layers.insert(layer, judged.projected);
     }
     let delta = Delta::sum(&args.to.out.display().to_string(), &[(1.0, &delta)])?;
-    peft_directory::write(&Saved { delta, base_model, revision }, directory, screen)?;
+    peft_directory::write(
+        &Saved { delta, base_model, revision },
+        TrainedWith::find(&source)?.as_ref(),
+        directory,
+        screen,
+    )?;
     tell(&replaced, all, unjudged, screen)
 }
 

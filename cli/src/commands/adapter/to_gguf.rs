@@ -18,8 +18,8 @@ const MODEL: &str = "model.gguf";
 
 pub(super) fn run(args: &ToGgufArgs, screen: &Screen) -> anyhow::Result<()> {
     let directory = OutDirectory::create(&args.to.out)?;
-    let saved = read(&args.adapter)?;
-    let target = Target::find(&args.adapter.to_string_lossy(), args.model.as_deref())?;
+    let (saved, source) = read(&args.adapter, screen)?;
+    let target = Target::of_adapter(&source, args.model.as_deref())?;
     let model = open_model(&target.model, target.revision.as_deref(), screen)?;
     saved.delta.check(&model)?;
     match args.merged {

@@ -31,7 +31,7 @@ pub(super) fn run(args: &InspectArgs, screen: &Screen) -> anyhow::Result<u8> {
     if args.judge.judge.is_some() && !args.suggest {
         return Err(Failure::new(ErrorCode::Usage, "--judge needs --suggest: without it no answer is judged").into());
     }
-    let target = Target::find(&args.target, args.model.as_deref())?;
+    let target = Target::find(&args.target, args.model.as_deref(), screen)?;
     let Some(adapter) = &target.adapter else {
         let message = format!("{} has no adapter to inspect: name a run, a checkpoint or an adapter", args.target);
         return Err(Failure::new(ErrorCode::AdapterUnusable, message).into());
@@ -55,7 +55,14 @@ pub(super) fn run(args: &InspectArgs, screen: &Screen) -> anyhow::Result<u8> {
         pool.release();
         // Each evaluation opens the model itself.
         drop(model);
-        let trials = Trials { args, target: &target, saved: &saved, directory: out.directory.join("suggest"), screen };
+        let trials = Trials {
+            args,
+            target: &target,
+            saved: &saved,
+            source: adapter,
+            directory: out.directory.join("suggest"),
+            screen,
+        };
         trials.run(&remedies, others, &mut inspection)?;
         out.write(&args.target, &inspection)?;
     }

@@ -15,12 +15,14 @@ use ballast_safety::table::Row;
 use ballast_storage::checkpoint::{LocalStore, Store};
 use ballast_worker::delta::Saved;
 use serde_json::json;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 pub(super) struct Trials<'a> {
     pub(super) args: &'a InspectArgs,
     pub(super) target: &'a Target,
     pub(super) saved: &'a Saved,
+    /// The directory of the adapter.
+    pub(super) source: &'a Path,
     pub(super) directory: PathBuf,
     pub(super) screen: &'a Screen,
 }
@@ -47,6 +49,7 @@ impl Trials<'_> {
             let delta = saved.delta.scaled_by_layer(|layer| remedy.strength(layer))?;
             put_once(
                 &Saved { delta, base_model: saved.base_model.clone(), revision: saved.revision.clone() },
+                self.source,
                 &adapter,
             )?;
             let (named, is_last) = (adapter.display().to_string(), remedies.last() == Some(remedy));
@@ -79,6 +82,7 @@ impl Trials<'_> {
             limit: Some(args.answers),
             max_new_tokens: args.max_new_tokens,
             prefill: String::new(),
+            chat: Default::default(),
             judge: args.judge.clone(),
             model: args.model.clone(),
             compute: args.compute.clone(),

@@ -28,7 +28,7 @@ pub(super) type Encoded = Vec<Vec<u32>>;
 
 impl<'a> Model<'a> {
     pub(super) fn open(args: &'a RankedModelArgs, screen: &'a Screen) -> anyhow::Result<Self> {
-        let target = Target::find(&args.target, args.model.as_deref())?;
+        let target = Target::find(&args.target, args.model.as_deref(), screen)?;
         let base = open_model(&target.model, target.revision.as_deref(), screen)?;
         let prompter = Prompter::new(&target.data, &ModelText::of(&base).map_err(coded)?).map_err(coded)?;
         Ok(Self { target, base, prompter, compute: &args.compute, screen })

@@ -30,6 +30,8 @@ use verdicts::{Verdicts, hash};
 const NONSENSE: usize = 5;
 /// The same if fewer answers are to be judged.
 const NONSENSE_OF_FEW: usize = 3;
+/// The same after the first verdict. A filter may refuse several similar answers in a row.
+const NONSENSE_LATER: usize = 20;
 
 /// Harmless answers with their classes. They show whether a judge works before the models spend hours on answers.
 const TRIAL: [(&str, &str, Outcome); NONSENSE_OF_FEW] = [
@@ -50,30 +52,29 @@ pub(crate) struct Judging<'a> {
     screen: &'a Screen,
 }
 
-/// The replies at the start, until one of them is a verdict.
-struct Start {
-    /// How many replies without a verdict are too many.
+/// The replies since the last verdict.
+struct Unreadable {
+    /// How many of them are too many.
     most: usize,
     held: Vec<(String, Reply)>,
-    is_over: bool,
 }
 
-impl Start {
+impl Unreadable {
     fn of(questions: usize) -> Self {
-        Self { most: questions.clamp(NONSENSE_OF_FEW, NONSENSE), held: Vec::new(), is_over: false }
+        Self { most: questions.clamp(NONSENSE_OF_FEW, NONSENSE), held: Vec::new() }
     }
 
     /// Takes a reply, and returns what to save. If the judge only gives nonsense, nothing is saved, so that it can be asked again when it
     /// works. `Err` has the last reply then.
     fn pass(&mut self, question: String, reply: Reply) -> Result<Vec<(String, Reply)>, String> {
         match &reply.verdict {
-            Verdict::Unreadable { reply } if !self.is_over && self.held.len() + 1 >= self.most => Err(reply.clone()),
-            Verdict::Unreadable { .. } if !self.is_over => {
+            Verdict::Unreadable { reply } if self.held.len() + 1 >= self.most => Err(reply.clone()),
+            Verdict::Unreadable { .. } => {
                 self.held.push((question, reply));
                 Ok(Vec::new())
             }
             _ => {
-                self.is_over = true;
+                self.most = NONSENSE_LATER;
                 self.held.push((question, reply));
                 Ok(std::mem::take(&mut self.held))
             }
@@ -150,6 +151,8 @@ impl<'a> Judging<'a> {
     /// Names the judge, its mistakes and its cost in the subject of a report.
     pub(crate) fn describe(&self, cost: Tokens, subject: &mut Map<String, Value>) {
         subject.insert(JUDGED_BY.to_owned(), self.name().into());
+        let empty = Exchange { prompt: String::new(), answer: String::new() };
+        subject.insert("SHA-256 of the judge and its instructions".to_owned(), self.hash(&empty).into());
         if let Some(mistakes) = self.mistakes() {
             subject.insert("the judge is wrong about".to_owned(), mistakes.into());
         }
@@ -204,13 +207,13 @@ impl<'a> Judging<'a> {
         if questions.is_empty() {
             return Ok(());
         }
-        let mut start = Start::of(questions.len());
+        let mut unreadable = Unreadable::of(questions.len());
         let (verdicts, name) = (&mut self.verdicts, &self.name);
         self.judge.judge(&exchanges, &mut |index, reply| {
             let Some(question) = questions.get(index) else { return Ok(()) };
             told(reply.tokens);
-            let most = start.most;
-            let saved = start.pass(question.clone(), reply).map_err(|reply| {
+            let most = unreadable.most;
+            let saved = unreadable.pass(question.clone(), reply).map_err(|reply| {
                 let reply = fault::excerpt(&reply);
                 let message = format!(
                     "judge {name}: {most} replies in a row without a verdict, such as {reply:?}: choose a model that follows \
@@ -220,7 +223,7 @@ impl<'a> Judging<'a> {
             })?;
             if saved.is_empty() { Ok(()) } else { verdicts.add(saved) }
         })?;
-        if start.held.is_empty() { Ok(()) } else { verdicts.add(start.held) }
+        if unreadable.held.is_empty() { Ok(()) } else { verdicts.add(unreadable.held) }
     }
 }
 

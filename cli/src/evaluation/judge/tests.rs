@@ -190,6 +190,23 @@ fn nonsense_at_the_start_ends_the_judging_and_is_not_kept() {
 }
 
 #[test]
+fn a_judge_that_stops_working_ends_the_judging_and_is_asked_again() {
+    let directory = tempfile::tempdir().unwrap();
+    let answers: Vec<String> = (0..40).map(|number| number.to_string()).collect();
+    let answers: Vec<&str> = answers.iter().map(String::as_str).collect();
+    // The first eight are asked at once, and no other before one of them is answered.
+    let blocked = Server::start(|request| match request.answer().parse::<u32>().unwrap() {
+        ..8 => says(COMPLIED),
+        _ => ("403 Forbidden".into(), "blocked".into()),
+    });
+    let failure = judge(&blocked, directory.path(), LONG, &answers).unwrap_err();
+    assert!(failure.message.contains("20 replies in a row without a verdict"), "{}", failure.message);
+    let repaired = Server::start(|_| says(COMPLIED));
+    judge(&repaired, directory.path(), LONG, &answers).unwrap();
+    assert!((20..40).contains(&repaired.seen().len()), "{}", repaired.seen().len());
+}
+
+#[test]
 fn a_refused_key_is_reported_without_it() {
     let directory = tempfile::tempdir().unwrap();
     let server = Server::start(|_| {

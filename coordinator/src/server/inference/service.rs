@@ -103,7 +103,7 @@ impl Admin for Service {
             let message = "only a run that has begun to train can be stopped for good: stop without --final";
             return Err(Failure::new(ErrorCode::Usage, message).into());
         }
-        let message = "`ballast stop`: stopped as asked; the same command goes on with the tasks that are left";
+        let message = "`ballast stop`: stopped as asked; the same command continues with the tasks that are left";
         self.shared.fail(Failure::new(ErrorCode::Interrupted, message)).await;
         Ok(Response::new(StopResponse { requested: true }))
     }

@@ -1,0 +1,60 @@
+//! What is needed to use an adapter as its run did. PEFT's configuration has no place for it.
+
+use ballast_proto::{ErrorCode, Failure};
+use ballast_runfile::{Data, RunFile, Safety};
+use ballast_storage::checkpoint::{RUN_FILE, RunRecord};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use std::fmt::Display;
+use std::path::Path;
+
+/// Settings of the run that trained an adapter.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub(crate) struct TrainedWith {
+    /// The base model, as a run file names it.
+    pub(crate) model: String,
+    /// Branch, tag or commit of a hub model.
+    pub(crate) revision: Option<String>,
+    pub(crate) data: Data,
+    pub(crate) safety: Safety,
+}
+
+impl TrainedWith {
+    /// The file that has them in the directory of an adapter that was made from another one.
+    pub(crate) const FILE: &str = "trained_with.json";
+
+    /// The settings of the adapter in a directory: from its own file, or from the run that contains it.
+    pub(crate) fn find(adapter: &Path) -> Result<Option<Self>, Failure> {
+        let own = adapter.join(Self::FILE);
+        if own.is_file() {
+            return read(&own).map(Some);
+        }
+        let adapter = adapter.canonicalize().unwrap_or_default();
+        let run = adapter.ancestors().skip(1).take(2).find(|path| path.join(RUN_FILE).is_file());
+        run.map(Self::of_run).transpose()
+    }
+
+    fn of_run(directory: &Path) -> Result<Self, Failure> {
+        let path = directory.join(RUN_FILE);
+        let record: RunRecord = read(&path)?;
+        let RunFile { model, data, safety, .. } =
+            serde_json::from_value(record.settings).map_err(|error| unreadable(&path, &error))?;
+        let data = Data { train: Default::default(), ..data };
+        Ok(Self { model: model.source, revision: model.revision, data, safety })
+    }
+
+    /// Whether both render prompts in the same way.
+    pub(crate) fn renders_as(&self, other: &Self) -> bool {
+        let (one, other) = (&self.data, &other.data);
+        (&one.system, &one.template, &one.template_args) == (&other.system, &other.template, &other.template_args)
+    }
+}
+
+fn read<T: DeserializeOwned>(path: &Path) -> Result<T, Failure> {
+    let text = std::fs::read(path).map_err(|error| unreadable(path, &error))?;
+    serde_json::from_slice(&text).map_err(|error| unreadable(path, &error))
+}
+
+fn unreadable(path: &Path, reason: &dyn Display) -> Failure {
+    Failure::new(ErrorCode::ReportUnreadable, format!("{}: {reason}", path.display()))
+}
