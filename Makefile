@@ -47,7 +47,7 @@ help:
 	@echo 'make night          what an operator meets at night, in some minutes: workers that do not fit or cannot be reached, stops, evictions, renewed'
 	@echo '                    certificates, full disks; what they were told, and when'
 	@echo 'make network        runs whose network is cut, one-way or altogether, or loses, delays and duplicates (root, ip, VXLAN)'
-	@echo 'make recovery       how soon training goes on after a worker is killed or hangs (KILLS=N, one JSON object a line), beside torchrun'
+	@echo 'make recovery       how soon training continues after a worker is killed or hangs (KILLS=N, one JSON object a line), beside torchrun'
 	@echo '                    (PEER_KILLS=N; make peft-env first); MODEL=smollm2 for a model whose steps take seconds'
 	@echo 'make scale          what many workers take of the coordinator, and how long they wait for it: WORKERS=N simulated ones'
 	@echo '                    (250, 1000 and 4000, with the growth), one JSON object a line; INSTRUCTIONS=1 counts what its processor does'
@@ -98,7 +98,7 @@ DEVICE_TESTS := --test cuda --test cuda_bits --test cuda_device --test cuda_nccl
 SLOW_CUDA := $(foreach family,linear attention decoding head distances,f32::$(family) bf16::$(family)) \
 	a_second_chunk_of_logits distances_of_a_later_chunk \
 	as_in_f64::llama as_in_f64::mistral as_in_f64::qwen as_in_f64::gemma \
-	a_rank_that_dies a_slow_rank ranks_divide tcp_and_activation_checkpointing bf16_is_no_further
+	a_rank_that_dies every_objective_gives a_slow_rank ranks_divide tcp_and_activation_checkpointing bf16_is_no_further
 .PHONY: test-host test-docs test-faults test-cuda-slow test-without-cuda test-pointers
 test-all: test test-slow
 # .ci/run lists the same parts.
@@ -234,7 +234,7 @@ test-gpu: $(or $(BUNDLE),$(OWN_BUNDLE))
 	@scratch=$$(mktemp -d); trap 'rm -rf "$$scratch"' EXIT; \
 	python3 -m tarfile -e $< "$$scratch"; "$$scratch/ballast-gpu/test-gpu.sh" $(TEST_GPU)
 
-# Exit codes are gpu-day.sh's, of which make makes 2 and says the code: with `Error 75` the same call again goes on.
+# Exit codes are gpu-day.sh's, of which make makes 2 and says the code: with `Error 75` the same call continues.
 ifdef REHEARSE
 gpu-day: softgpu
 	bench/gpu/bundle.py --cargo $(CARGO) --out $(TARGET_DIR)/rehearsal --rehearse='$(CUDA_FEATURES)'
@@ -271,7 +271,7 @@ simulate:
 
 # As above: the same seed makes the same crashes.
 crash-points:
-	@BALLAST_CRASH_POINTS=$(or $(RUNS),10000) BALLAST_CRASH_SEED=$(SEED) $(CARGO) test --locked --quiet -p ballast-coordinator --lib \
+	@BALLAST_CRASH_POINTS=$(or $(RUNS),10000) BALLAST_CRASH_SEED=$(SEED) $(CARGO) test --locked --quiet -p ballast-storage --lib \
 		crash_points -- --nocapture | grep -v -e '^running ' -e '^test result: ok' -e '^\.*$$'
 
 s3-server:

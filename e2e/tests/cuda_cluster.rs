@@ -8,7 +8,7 @@ use anyhow::{Result, ensure};
 use ballast_e2e::cluster::{coordinator, worker, worker_with};
 use ballast_e2e::losses::{self, PeftLosses};
 use ballast_e2e::process::Process;
-use ballast_e2e::tiny::{SMALL, Scene, fixture, play_on};
+use ballast_e2e::tiny::{SMALL, Scene, fixture, play, play_on};
 use ballast_kernels::conformance::{skip_without_devices, skip_without_our_device};
 use ballast_kernels::cuda::probe;
 use ballast_proto::counted;
@@ -130,6 +130,48 @@ fn ranks_divide_measurements_and_answers_and_one_may_die() -> Result<()> {
             ensure!(coordinator.exit_code_within(EMULATED)? == 0, "{}", coordinator.printed());
             ensure!([workers[0].exit_code()?, workers[1].exit_code()?] == [0, 128 + 9], "{}", workers[0].printed());
             ensure!(measured(collective)? == measured("one")?, "{} {}", measured(collective)?, measured("one")?);
+        }
+        Ok(())
+    })
+}
+
+/// Between them, the runs have every objective, every loss of unwanted answers, and both anchors.
+#[test]
+fn every_objective_gives_the_same_adapter_on_one_rank_and_on_two_of_which_one_dies() -> Result<()> {
+    if skip_without_our_device() {
+        return Ok(());
+    }
+    play(|scene| {
+        let pairs: String = (1..=6).map(|n| format!("{n} + 1?,{}.,No.\n", n + 1)).collect();
+        let file = |key: &str, name: &str, text: &str| -> Result<String> {
+            std::fs::write(scene.path(name), text)?;
+            Ok(format!("{key}={}", scene.path(name).display()))
+        };
+        let pairs = file("data.train", "pairs.csv", &format!("prompt,chosen,rejected\n{pairs}"))?;
+        let replay = file("safety.replay_benign", "benign.txt", "Hello\nWho?\nWhy?\n")?;
+        let common =
+            [&*pairs, "lookahead.mode=off", "train.max_steps=3", "train.global_batch=3", "train.micro_batch_tokens=1"];
+        let common = [&common[..], &["lora.target_modules=v_proj"]].concat();
+        let replay = [&*replay, "safety.replay_tokens=3"];
+        let runs: [&[&str]; 5] = [
+            &["train.objective=dpo", "model.dtype=bf16", "train.ema=0.5"],
+            &["train.objective=constrained-sft", "avoid.loss=emd"],
+            &["avoid.loss=emd-exact", "model.dtype=bf16", replay[0], replay[1]],
+            &["avoid.loss=unlikelihood", "safety.anchor_loss=kl", replay[0], replay[1]],
+            &["avoid.loss=unlearning"],
+        ];
+        for (number, own) in runs.into_iter().enumerate() {
+            let settings = [&common, own].concat();
+            let (alone, _) = on_cuda(scene, &format!("one-{number}"), 1, &settings)?;
+            let (dir, cluster) = (format!("two-{number}"), ["cluster.device=cuda", "cluster.workers=2"]);
+            let (mut coordinator, url) = coordinator(scene, &dir, &[&settings[..], &cluster].concat())?;
+            let start = |name| worker_with(scene, name, &url, &["--device", "cuda:0"], &[(NCCL, "die:10@1")]);
+            let mut workers = [start("a")?, start("b")?];
+            ensure!(coordinator.exit_code_within(EMULATED)? == 0, "{own:?}: {}", coordinator.printed());
+            let mut codes = [workers[0].exit_code()?, workers[1].exit_code()?];
+            codes.sort_unstable();
+            ensure!(codes == [0, 128 + 9], "{own:?}: {codes:?}\n{}", coordinator.printed());
+            ensure!(scene.adapter_sha256(&dir)? == alone, "{own:?}");
         }
         Ok(())
     })

@@ -46,8 +46,12 @@ pub(crate) struct Room {
 
 impl Room {
     fn holds(self, operation: &'static str, rows: usize, cols: usize) -> Result<()> {
-        ensure(self.cols == cols, operation, || format!("the cache holds rows of {}, the keys have {cols}", self.cols))?;
-        ensure(rows <= self.rows, operation, || format!("{rows} more tokens exceed the cache's capacity: {} fit", self.rows))
+        ensure(self.cols == cols, operation, || {
+            format!("the cache holds rows of {}, the keys have {cols}", self.cols)
+        })?;
+        ensure(rows <= self.rows, operation, || {
+            format!("{rows} more tokens exceed the cache's capacity: {} fit", self.rows)
+        })
     }
 }
 

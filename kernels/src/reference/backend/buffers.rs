@@ -1,7 +1,7 @@
 //! Buffers of the backend: plain vectors with their shapes.
 
 use super::{ReferenceBackend, widen};
-use crate::check::{Room, self, Shaped, attention_shape, ensure, length};
+use crate::check::{self, Room, Shaped, attention_shape, ensure, length};
 use crate::contract::{AttentionShape, Result};
 use crate::{FrozenWeight, PackedLayout};
 use std::sync::Arc;

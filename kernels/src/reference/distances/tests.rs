@@ -20,11 +20,13 @@ fn with_bounds(p: &[f64], q: &[f64], weight: &[f64]) -> [f64; 3] {
     [transport::least_cost(p, q, |i, j| 1.0 - dot(unit(i), unit(j))), lower_bound(&a, &b), 1.0 - dot(&a, &b)]
 }
 
-/// Uniform among the distributions over six tokens.
+/// A distribution over six tokens from Dirichlet(1/2): squares of normal numbers (Box and Muller), normalized.
 fn dirichlet(source: &mut Source) -> Vec<f64> {
-    let uniform = source.indices(6, 1_000_000).into_iter().map(|index| (f64::from(index) + 0.5) / 1e6);
-    let exponential: Vec<f64> = uniform.map(|u| -u.ln()).collect();
-    exponential.iter().map(|x| x / exponential.iter().sum::<f64>()).collect()
+    let uniform: Vec<f64> =
+        source.indices(12, 1_000_000).into_iter().map(|index| (f64::from(index) + 0.5) / 1e6).collect();
+    let squares: Vec<f64> =
+        uniform.chunks(2).map(|u| -u[0].ln() * (std::f64::consts::TAU * u[1]).cos().powi(2)).collect();
+    squares.iter().map(|x| x / squares.iter().sum::<f64>()).collect()
 }
 
 #[test]
@@ -64,7 +66,8 @@ fn the_distance_lies_between_its_bounds() {
         below += lower / exact / 300.0;
         above += upper / exact / 300.0;
     }
-    assert!(below < 0.5 && above > 1.5, "neither bound is tight: {below}, {above}");
+    // With scipy's `linprog`, the means are 0.34 and 1.97. Those of 300 cases have standard errors of 0.01 and 0.07.
+    assert!((below - 0.34).abs() < 0.04 && (above - 1.97).abs() < 0.2, "{below}, {above}");
 }
 
 #[test]

@@ -13,6 +13,8 @@ mod models;
 mod objectives;
 mod reference;
 mod step;
+#[cfg(feature = "cuda")]
+mod tasks;
 
 use models::Family;
 
