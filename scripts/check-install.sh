@@ -3,7 +3,7 @@
 # holds a model, rows and a run file alone. Both must end with the same adapter.
 #
 #   scripts/check-install.sh             this checkout, built in the dev profile without optimization
-#   scripts/check-install.sh WHEEL       this wheel alone, as `make wheel` makes it
+#   scripts/check-install.sh WHEEL       this wheel alone, as `make wheel` makes it; auditwheel checks its libraries
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
@@ -29,6 +29,10 @@ from_wheel() {
 
 if [ $# -gt 0 ]; then
     from_wheel "$(realpath "$1")"
+    "$scratch/environment/bin/pip" install --quiet --disable-pip-version-check auditwheel
+    glibc=$("$scratch/environment/bin/auditwheel" show "$1" | grep --only-matching '"manylinux_2_[0-9]*' | sed -n '1s/.*_//p')
+    [ "$glibc" -le 28 ] || { echo "check-install: the wheel needs glibc 2.$glibc, later than 2.28" >&2; exit 1; }
+    echo "auditwheel: the wheel needs glibc 2.$glibc"
     exit
 fi
 
