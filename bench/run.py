@@ -19,6 +19,7 @@ from components import coordinator, products
 from correctness import accuracy, same_bits
 from generation import generation
 from growth import growth
+from many_rows import many_rows
 from objectives import objectives
 from preparation import preparation
 from report import attempt
@@ -40,9 +41,9 @@ def each(part, order=DTYPES):
 # In the order in which they run: first what takes little, so that --quick has it however slow the machine is just then. What it may have no time for
 # begins in the dtype that takes less.
 PARTS = {"coordinator": coordinator, "same-bits": each(same_bits), "preparation": preparation, "training": each(training),
-         "sharing": each(sharing, DTYPES[::-1]), "generation": generation, "products": products, "accuracy": accuracy, "growth": each(growth),
-         "objectives": objectives}
-NOT_QUICK = ["generation", "products", "accuracy", "growth", "objectives"]
+         "sharing": each(sharing, DTYPES[::-1]), "many-rows": many_rows, "generation": generation, "products": products,
+         "accuracy": accuracy, "growth": each(growth), "objectives": objectives}
+NOT_QUICK = ["many-rows", "generation", "products", "accuracy", "growth", "objectives"]
 
 
 def main():
