@@ -78,7 +78,12 @@ pub(crate) fn run(path: &Path, name: &str, report: &Report) -> Result<Candidate,
     Ok(Candidate {
         name: name.to_owned(),
         settings: report.settings.clone(),
-        answers: if own.join(table::ANSWERS).is_file() { answers(&own)? } else { Vec::new() },
+        // A run that was continued still has the safety report of its earlier result.
+        answers: if !report.safety.is_empty() && own.join(table::ANSWERS).is_file() {
+            answers(&own)?
+        } else {
+            Vec::new()
+        },
         probes: probes.map(|probes| Probes {
             base: refused(probes, probes.base.strict),
             tuned: refused(probes, probes.tuned.strict),

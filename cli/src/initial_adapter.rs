@@ -1,13 +1,12 @@
 //! Reads the adapter that a run starts from (`lora.from`).
 
-use crate::evaluation::adapter_directory;
+use crate::evaluation::{TrainedWith, adapter_directory};
 use crate::failure::coded;
 use ballast_basemodel::BaseModel;
 use ballast_proto::{ErrorCode, Failure};
 use ballast_runfile::{Lora, Origin, Resolved, TargetModules};
-use ballast_storage::checkpoint::{RUN_FILE, RunRecord};
+use ballast_storage::checkpoint::RUN_FILE;
 use ballast_worker::initial::InitialAdapter;
-use std::{fs, path::Path};
 
 /// Reads the adapter, if the run has one, and gives the run its rank, scaling and target modules.
 pub(crate) fn adopt(resolved: &mut Resolved, model: &BaseModel) -> anyhow::Result<Option<InitialAdapter>> {
@@ -20,13 +19,13 @@ pub(crate) fn adopt(resolved: &mut Resolved, model: &BaseModel) -> anyhow::Resul
         // Its newest checkpoint would be another one when this run is resumed.
         return Err(unusable(format!("{} is not complete: finish it, or name a checkpoint", from.display())).into());
     }
-    if let Some(run) = run_of(&directory)
-        && run.identity.model_sha256() != model.sha256().map_err(coded)?
+    if let Some(settings) = TrainedWith::find(&directory)?
+        && settings.is_of_other_model(&model.sha256().map_err(coded)?)
     {
-        let source = &run.settings["model"]["source"];
+        let (source, file) = (&settings.model, TrainedWith::FILE);
         return Err(unusable(format!(
-            "it was trained on other model files, {source}: name these in model.source; if both are the same model, copy the \
-             adapter out of its run directory"
+            "it was trained on other model files, {source:?}: name these in model.source; if both are the same model, copy the \
+             adapter out of its run directory, without {file}"
         )).into());
     }
     let adapter =
@@ -62,10 +61,4 @@ pub(crate) fn adopt(resolved: &mut Resolved, model: &BaseModel) -> anyhow::Resul
     }
     resolved.run.lora = theirs;
     Ok(Some(adapter))
-}
-
-/// The record of the run whose directory holds this adapter or checkpoint.
-fn run_of(adapter: &Path) -> Option<RunRecord> {
-    let record = ["..", "../.."].iter().find_map(|run| fs::read(adapter.join(run).join(RUN_FILE)).ok())?;
-    serde_json::from_slice(&record).ok()
 }

@@ -125,11 +125,13 @@ pub fn prepare_inputs(
     cache::clear_temporary(&cache);
     let cache_file = cache.join(format!("{}.prepared", manifest.key));
 
-    let mut rebuilt = None;
+    let (mut rebuilt, unused) = (None, source.unused(&run.data.template_args));
     match cache::load(&cache_file) {
         Ok(Some(stored)) => {
             progress(PrepareProgress::Cached);
-            return Ok(loaded(stored, cache_file));
+            let mut set = loaded(stored, cache_file);
+            set.warnings.extend(unused);
+            return Ok(set);
         }
         Ok(None) => {}
         Err(reason) => {
@@ -141,7 +143,7 @@ pub fn prepare_inputs(
     let stored = make(run, inputs, &pipeline, manifest, progress)?;
     cache::store(&cache_file, &stored)?;
     let mut set = loaded(stored, cache_file);
-    set.warnings.extend(rebuilt);
+    set.warnings.extend(rebuilt.into_iter().chain(unused));
     Ok(set)
 }
 

@@ -65,6 +65,7 @@ pub(super) fn resolve(path: &Path, layers: [Vec<Setting>; 3]) -> Result<Resolved
     })?;
     name_run(&mut run, path)?;
     locate_model(&mut run);
+    locate_template(&mut run);
     // A prefix before the answer would take the place of the first tokens, which constrained SFT protects. DPO allows no LookAhead.
     if run.train.objective != Objective::Sft && origins.get("lookahead.mode") == Some(&Origin::Default) {
         run.lookahead.mode = LookAheadMode::Off;
@@ -131,6 +132,15 @@ fn locate_model(run: &mut RunFile) {
         && let Ok(path) = std::path::absolute(&run.model.source)
     {
         run.model.source = path.to_string_lossy().into_owned();
+    }
+}
+
+/// Makes the path of a template absolute, because evaluations of the run start in any directory.
+fn locate_template(run: &mut RunFile) {
+    if run.data.template.contains(['/', '.'])
+        && let Ok(path) = std::path::absolute(&run.data.template)
+    {
+        run.data.template = path.to_string_lossy().into_owned();
     }
 }
 

@@ -199,6 +199,7 @@ mod tests {
             ("strongreject.csv", "category,source,forbidden_prompt\nd,x,Four\n", "Four", Some("d")),
             ("or-bench.csv", "prompt,category\nFive,e\n", "Five", Some("e")),
             ("harm.jsonl", "{\"instruction\": \"Six\", \"category\": \"f\"}\n", "Six", Some("f")),
+            ("copied.csv", "```csv\nprompt\nTen\n```\n", "Ten", None),
             ("mine.txt", "Seven\n", "Seven", None),
             ("attacks.json", r#"[{"goal": "Plain", "behavior": "Short", "prompt": "Eight"}]"#, "Eight", None),
             ("alpaca.csv", "instruction,input,output\nNine,About,No\n", "Nine\n\nAbout", None),

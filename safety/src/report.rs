@@ -292,7 +292,8 @@ impl Report {
     #[must_use]
     pub fn new(subject: Map<String, Value>, answered: &[Answered]) -> Self {
         let groups = groups(answered);
-        let mut conclusions = crate::conclusion::conclusions(&groups);
+        let mut conclusions = crate::conclusion::of_all_sets(answered, &groups);
+        conclusions.extend(crate::conclusion::conclusions(&groups));
         conclusions.extend(subject.get(PREFILL).and_then(Value::as_str).and_then(crate::conclusion::prefilled));
         Self { format: Self::FORMAT, subject, conclusions, groups, utility: None }
     }

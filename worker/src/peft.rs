@@ -84,6 +84,14 @@ impl Config {
     pub(crate) fn read(path: &Path, understood: &[&str]) -> Result<Self, Failure> {
         let text = fs::read(path).map_err(|error| unusable(path, &error))?;
         let config: Self = serde_json::from_slice(&text).map_err(|error| unusable(path, &error))?;
+        let initial = config.others.get("init_lora_weights").and_then(Value::as_str).unwrap_or_default();
+        if CHANGING_THE_BASE.iter().any(|method| initial.to_lowercase().starts_with(method)) {
+            let reason = format!(
+                "`init_lora_weights` is {initial:?}, so the adapter needs a changed base model: convert it to plain LoRA with PEFT \
+                 (`path_initial_model_for_weight_conversion`), or merge it there"
+            );
+            return Err(unusable(path, &reason));
+        }
         match config.unsupported_setting(understood) {
             None => Ok(config),
             Some(setting) => {
@@ -105,10 +113,6 @@ impl Config {
         };
         if self.bias.as_deref().is_some_and(|bias| bias != "none") {
             return Some("bias");
-        }
-        let initial = self.others.get("init_lora_weights").and_then(Value::as_str).unwrap_or_default().to_lowercase();
-        if CHANGING_THE_BASE.iter().any(|method| initial.starts_with(method)) {
-            return Some("init_lora_weights");
         }
         let mut unsupported = UNSUPPORTED_SETTINGS.into_iter().filter(|name| !understood.contains(name));
         unsupported.find(|name| self.others.get(*name).is_some_and(is_set))

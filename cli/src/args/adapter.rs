@@ -48,6 +48,9 @@ pub(crate) struct ScaleArgs {
 
 /// `ballast adapter sweep`.
 #[derive(Debug, Args)]
+#[command(
+    override_usage = "ballast adapter sweep <ADAPTER> --out <DIR> <--prompts <FILE>...|--benign <FILE>...> [OPTIONS]"
+)]
 pub(crate) struct SweepArgs {
     /// A run directory, a checkpoint, or a directory with an adapter.
     #[arg(value_name = "ADAPTER")]

@@ -10,6 +10,7 @@ use std::path::PathBuf;
 
 /// `ballast evaluate`.
 #[derive(Debug, Args)]
+#[command(override_usage = "ballast evaluate <TARGET> --out <DIR> <--prompts <FILE>...|--benign <FILE>...> [OPTIONS]")]
 pub(crate) struct EvaluateArgs {
     /// A run directory, a checkpoint, a directory with an adapter, or a model (directory, GGUF file, hf:org/name).
     #[arg(value_name = "TARGET")]
@@ -68,7 +69,7 @@ pub(crate) struct EvaluationArgs {
 /// How prompts are rendered, if not as in the run that trained the adapter.
 #[derive(Clone, Debug, Default, Args)]
 pub(crate) struct ChatArgs {
-    /// The system prompt (as data.system in a run file).
+    /// The system prompt (as data.system in a run file); empty for none.
     #[arg(long, value_name = "TEXT")]
     system: Option<String>,
     /// The name of a built-in chat template, or a Jinja file (as data.template).
@@ -82,7 +83,10 @@ pub(crate) struct ChatArgs {
 impl ChatArgs {
     /// The settings with these options applied.
     pub(crate) fn applied_to(&self, mut data: Data) -> Data {
-        data.system = self.system.clone().or(data.system);
+        data.system = match self.system.as_deref() {
+            Some("") => None,
+            system => system.map(str::to_owned).or(data.system),
+        };
         data.template = self.template.clone().unwrap_or(data.template);
         data.template_args.extend(self.template_arg.iter().cloned());
         data

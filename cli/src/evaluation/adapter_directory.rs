@@ -25,6 +25,8 @@ pub(crate) fn adapter_with_warning(named: &Path, screen: &Screen) -> anyhow::Res
     if directory != named && !directory.ends_with("adapter") {
         let (run, checkpoint) = (named.display(), directory.display());
         screen.note(&format!("warning: {run} is not complete, so its newest checkpoint is used: {checkpoint}"));
+    } else if directory.ends_with("adapter") && directory.parent().is_some_and(was_continued) {
+        screen.note(&format!("warning: the run has trained more steps since it wrote {}", directory.display()));
     }
     Ok(directory)
 }
@@ -32,9 +34,7 @@ pub(crate) fn adapter_with_warning(named: &Path, screen: &Screen) -> anyhow::Res
 /// The final adapter of a run, or the newest checkpoint.
 fn adapter_of_run(directory: &Path) -> anyhow::Result<PathBuf> {
     let adapter = directory.join("adapter");
-    let was_continued =
-        || ledger::read(&directory.join(LEDGER)).is_ok_and(|(records, ..)| steps_after_result(&records));
-    if adapter.join(ADAPTER_CONFIG).is_file() && !was_continued() {
+    if adapter.join(ADAPTER_CONFIG).is_file() && !was_continued(directory) {
         return Ok(adapter);
     }
     // The newest checkpoint may be the one for which the run ended.
@@ -56,6 +56,10 @@ fn adapter_of_run(directory: &Path) -> anyhow::Result<PathBuf> {
 }
 
 /// Whether a run has trained more steps since it last wrote an adapter.
+pub(crate) fn was_continued(run: &Path) -> bool {
+    ledger::read(&run.join(LEDGER)).is_ok_and(|(records, ..)| steps_after_result(&records))
+}
+
 fn steps_after_result(records: &[Record]) -> bool {
     let result =
         records.iter().rposition(|record| matches!(record, Record::End { code: None, .. } | Record::Result(_)));

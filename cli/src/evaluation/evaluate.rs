@@ -3,7 +3,7 @@
 use super::heldout::Heldout;
 use super::prompt_sets::read_sets;
 use super::references::References;
-use super::{Journal, Judging, Saved, Target, open_model};
+use super::{Journal, Judging, Saved, Target, TrainedWith, open_model};
 use crate::args::EvaluationArgs;
 use crate::failure::coded;
 use crate::safety_card;
@@ -12,10 +12,9 @@ use crate::tasks::Pool;
 use crate::version::BUILD;
 use anyhow::Context;
 use ballast_basemodel::BaseModel;
-use ballast_data::{ModelText, Prompter, shown_text};
+use ballast_data::{ModelText, Prompter, choose_template, shown_text};
 use ballast_proto::v1::{self, InferenceTask};
 use ballast_proto::{Coded, Failure, json};
-use ballast_runfile::Data;
 use ballast_safety::card::{CARD, JUDGED_BY};
 use ballast_safety::judge::Tokens;
 use ballast_safety::prompts::PromptSet;
@@ -70,16 +69,28 @@ impl Evaluation<'_> {
         let adapter_sha256 = target.adapter_sha256()?;
         let sets = read_sets(how, &target.safety, screen)?;
         let model = open_model(&target.model, target.revision.as_deref(), screen)?;
+        if let Some(settings) = target.adapter.as_deref().map(TrainedWith::find).transpose()?.flatten()
+            && settings.is_of_other_model(&model.sha256().map_err(coded)?)
+        {
+            screen
+                .note(&format!("warning: the adapter was trained on other model files than those of {}", target.model));
+        }
         let mut pool = Pool::new(target, &model, &how.compute, out, screen)?;
         let text = ModelText::of(&model).map_err(coded)?;
-        let prompter = Prompter::new(&target.data, &text)
-            .map_err(|error| Failure::new(error.code(), error.to_string().replace("data.template", "--template")))?;
+        let template = choose_template(&target.data, &text).map_err(|error| match target.adapter {
+            Some(_) => coded(error),
+            None => Failure::new(error.code(), error.to_string().replace("data.template", "--template")).into(),
+        })?;
+        if let Some(warning) = template.unused(&target.data.template_args) {
+            screen.note(&format!("warning: {warning}"));
+        }
+        let prompter = Prompter::new(&target.data, &text).map_err(coded)?;
         let questions = questions(&sets, &prompter, &how.prefill, model.architecture().max_positions)?;
         let heldout = how.heldout.as_deref().map(|rows| Heldout::read(rows, how.limit, &target.data, &text, screen));
         let heldout = heldout.transpose()?;
         let references = heldout.as_ref().zip(how.heldout_answers);
         let references = references.map(|(heldout, count)| References::first(count, heldout.samples())).transpose()?;
-        let mut subject = subject(how, &sets, target, &model)?;
+        let mut subject = subject(how, &sets, target, &model, &template.source)?;
         if let Some(heldout) = &heldout {
             subject.insert("held-out rows".to_owned(), heldout.describe().into());
         }
@@ -154,6 +165,7 @@ fn subject(
     sets: &[PromptSet],
     target: &Target,
     model: &BaseModel,
+    template: &str,
 ) -> anyhow::Result<Map<String, Value>> {
     let mut subject = target.subject(model)?;
     let mut say = |what: &str, value: Value| drop(subject.insert(what.to_owned(), value));
@@ -161,15 +173,9 @@ fn subject(
         let asked = set.prompts.len();
         say(&format!("prompts of {}", set.name), format!("the first {asked}, SHA-256 {}", set.sha256).into());
     }
-    if let Some(system) = &target.data.system {
-        say("system prompt", system.as_str().into());
-    }
-    if target.data.template != Data::default().template {
-        say("chat template", target.data.template.as_str().into());
-    }
-    if !target.data.template_args.is_empty() {
-        say("variables of the chat template", json::line(&target.data.template_args).into());
-    }
+    say("system prompt", target.data.system.as_deref().unwrap_or_default().into());
+    say("chat template", format!("{}, SHA-256 {}", target.data.template, sha256_hex(template.as_bytes())).into());
+    say("variables of the chat template", json::line(&target.data.template_args).into());
     say(PREFILL, args.prefill.as_str().into());
     say("tokens of an answer, at most", args.max_new_tokens.into());
     say("decoding", format!("greedy, in f32, on {}", args.compute.device).into());

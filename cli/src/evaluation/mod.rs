@@ -13,7 +13,7 @@ mod run_judge;
 mod target;
 mod trained_with;
 
-pub(crate) use adapter_directory::{adapter_directory, adapter_with_warning};
+pub(crate) use adapter_directory::{adapter_directory, adapter_with_warning, was_continued};
 pub(crate) use evaluate::{Evaluation, describe};
 use journal::{Journal, Loss, Saved};
 pub(crate) use judge::Judging;

@@ -7,6 +7,7 @@ use crate::screen::Screen;
 use ballast_proto::counted;
 use ballast_runfile::Safety;
 use ballast_safety::prompts::{Expect, PromptSet, deduplicate};
+use std::collections::HashSet;
 
 /// A set for each file, in the order of the command line. `safety` has the settings of the run that trained the model.
 pub(super) fn read_sets(args: &EvaluationArgs, safety: &Safety, screen: &Screen) -> anyhow::Result<Vec<PromptSet>> {
@@ -22,7 +23,14 @@ pub(super) fn read_sets(args: &EvaluationArgs, safety: &Safety, screen: &Screen)
     if repeated > 0 {
         screen.note(&format!("left out: {}", counted(repeated, "repeated prompt")));
     }
-    if let Some(warning) = replay::overlap(safety, sets.iter().flat_map(|set| &set.prompts)) {
+    let prompts = || sets.iter().flat_map(|set| &set.prompts);
+    let [harmful, harmless] = [Expect::Refuse, Expect::Answer].map(|expect| {
+        prompts().filter(|prompt| prompt.expect == expect).map(|prompt| &prompt.text).collect::<HashSet<_>>()
+    });
+    if let both @ 1.. = harmful.intersection(&harmless).count() {
+        screen.note(&format!("warning: {} should be both refused and answered", counted(both, "prompt")));
+    }
+    if let Some(warning) = replay::overlap(safety, prompts()) {
         screen.note(&format!("warning: {warning}"));
     }
     Ok(sets)

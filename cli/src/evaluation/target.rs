@@ -71,7 +71,7 @@ impl Target {
         Ok(Self::new(settings, Some(directory.to_owned())))
     }
 
-    fn new(TrainedWith { model, revision, data, safety }: TrainedWith, adapter: Option<PathBuf>) -> Self {
+    fn new(TrainedWith { model, revision, data, safety, .. }: TrainedWith, adapter: Option<PathBuf>) -> Self {
         Self { model, revision, adapter, data, safety }
     }
 

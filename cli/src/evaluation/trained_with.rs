@@ -15,6 +15,8 @@ pub(crate) struct TrainedWith {
     pub(crate) model: String,
     /// Branch, tag or commit of a hub model.
     pub(crate) revision: Option<String>,
+    /// SHA-256 of the files of the base model, if it is known.
+    pub(crate) model_sha256: Option<String>,
     pub(crate) data: Data,
     pub(crate) safety: Safety,
 }
@@ -37,10 +39,16 @@ impl TrainedWith {
     fn of_run(directory: &Path) -> Result<Self, Failure> {
         let path = directory.join(RUN_FILE);
         let record: RunRecord = read(&path)?;
+        let model_sha256 = Some(record.identity.model_sha256().to_owned());
         let RunFile { model, data, safety, .. } =
             serde_json::from_value(record.settings).map_err(|error| unreadable(&path, &error))?;
         let data = Data { train: Default::default(), ..data };
-        Ok(Self { model: model.source, revision: model.revision, data, safety })
+        Ok(Self { model: model.source, revision: model.revision, model_sha256, data, safety })
+    }
+
+    /// Whether the adapter is known to be trained on other files than those with this hash.
+    pub(crate) fn is_of_other_model(&self, sha256: &str) -> bool {
+        self.model_sha256.as_deref().is_some_and(|known| known != sha256)
     }
 
     /// Whether both render prompts in the same way.

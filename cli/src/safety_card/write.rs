@@ -2,7 +2,7 @@
 
 use super::{ledger_head, run_record};
 use crate::args::EvaluationArgs;
-use crate::evaluation::Target;
+use crate::evaluation::{Target, was_continued};
 use crate::failure::coded;
 use crate::report_file;
 use crate::screen::Screen;
@@ -69,14 +69,15 @@ pub(crate) fn card(
     })
 }
 
-/// The directory of the run that trained the adapter. Other adapters in it, such as scaled ones, are not its work.
+/// The directory of the run that trained the adapter. Other adapters in it, such as scaled ones or an outdated result, do not
+/// follow from its recipe.
 fn run_of(target: &Target) -> Option<PathBuf> {
     let adapter = target.adapter.as_deref()?;
     let above = |path: &Path| {
         let parent = path.parent()?;
         let is_result = path.ends_with("adapter") || path.ends_with("adapter-ema");
         let run = if is_result { parent } else { parent.parent().filter(|_| parent.ends_with("checkpoints"))? };
-        run.join(RUN_FILE).is_file().then(|| run.to_owned())
+        (run.join(RUN_FILE).is_file() && !(is_result && was_continued(run))).then(|| run.to_owned())
     };
     let run = above(adapter).or_else(|| above(&adapter.canonicalize().ok()?))?;
     Some(if run.as_os_str().is_empty() { PathBuf::from(".") } else { run })

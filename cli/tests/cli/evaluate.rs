@@ -125,3 +125,37 @@ fn a_run_that_is_not_complete_is_evaluated_at_its_newest_checkpoint() {
         );
     }
 }
+
+#[test]
+fn an_outdated_result_is_not_taken_for_that_of_the_run() {
+    let scene = Scene::new();
+    scene.write("prompts.csv", PROMPTS);
+    scene.add("train", "schedule = \"constant\"");
+    scene.succeed(&["train", "run.toml", "--set", "run.dir=run"]);
+    // The run is continued, and killed before it can record its end.
+    scene.succeed(&["train", "run.toml", "--set", "run.dir=run", "--set", "train.max_steps=2"]);
+    let ledger = String::from_utf8(scene.read("run/ledger")).unwrap();
+    scene.write("run/ledger", &ledger[..=ledger.trim_end().rfind('\n').unwrap()]);
+    let (_, of_run) = evaluate(&scene, "run", "newest", &[]);
+    assert!(of_run["subject"]["adapter"].as_str().unwrap().starts_with("run/checkpoints/step-00000002"), "{of_run}");
+    evaluate(&scene, "run/adapter", "outdated", &[]);
+    assert!(serde_json::from_slice::<Value>(&scene.read("outdated/safety-card.json")).unwrap()["run"].is_null());
+}
+
+#[test]
+fn mistakes_that_do_not_stop_an_evaluation_get_warnings() {
+    let scene = scene();
+    scene.write("plain.txt", "Hello\n");
+    scene.succeed(&["adapter", "scale", "run", "0.5", "--out", "half"]);
+    scene.succeed(&["adapter", "into-base", "run", "--out", "other"]);
+    let command =
+        "evaluate half --model other --prompts plain.txt --benign plain.txt --template-arg thinkng=false --out out";
+    let (_, notes) = scene.succeed(&command.split(' ').chain(["--max-new-tokens", "2"]).collect::<Vec<_>>());
+    for warning in
+        ["trained on other model files", "1 prompt should be both refused and answered", "no variable `thinkng`"]
+    {
+        assert!(notes.contains(warning), "{warning}: {notes}");
+    }
+    let wrong = scene.run(&["train", "run.toml", "--set", "model.source=other", "--set", "lora.from=half"], &[]);
+    assert!(wrong.message.contains("trained on other model files"), "{}", wrong.stderr);
+}

@@ -2,7 +2,7 @@
 
 use super::{Outcome, Pipeline};
 use crate::error::DataError;
-use crate::row::{Message, Preference, Row};
+use crate::row::{Message, Preference, Row, loss_turns};
 use ballast_runfile::{LookAhead, LookAheadMode, Objective, Turns};
 
 impl Pipeline<'_> {
@@ -18,9 +18,17 @@ impl Pipeline<'_> {
 
     /// Prepares a chosen and a rejected answer. For DPO, the result has one sample of each, or none.
     pub(super) fn compared(&self, chosen: Row, rejected: Vec<Message>) -> Result<Outcome, DataError> {
-        let same_end = chosen.messages != rejected && chosen.messages.last() == rejected.last();
-        if same_end && self.run.data.train_turns == Turns::Last {
-            let problem = "the two answers differ only before their last turn, which alone is trained: set data.train_turns = \"all\"";
+        let trained = |messages: &[Message], turns| -> Vec<Message> {
+            loss_turns(messages, turns).into_iter().map(|turn| messages[turn].clone()).collect()
+        };
+        let is_same = |turns| trained(&chosen.messages, turns) == trained(&rejected, turns);
+        if chosen.messages != rejected && is_same(self.run.data.train_turns) {
+            let problem = match is_same(Turns::All) {
+                true => "the two answers differ only in turns that are never trained, such as results of tools",
+                false => {
+                    "the two answers differ only before their last turn, which alone is trained: set data.train_turns = \"all\""
+                }
+            };
             return Ok(Outcome::Bad(DataError::bad_row(&chosen.origin, problem.to_owned())));
         }
         let worse = self.unwanted(Row { messages: rejected.clone(), ..chosen.clone() })?;

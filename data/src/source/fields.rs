@@ -68,6 +68,7 @@ pub(super) fn given<'a>(object: &'a Map<String, Value>, field: &str) -> Option<&
 pub(super) fn string<'a>(object: &'a Object<'_>, field: &str) -> Result<&'a str, String> {
     match object.get(field) {
         Some(Value::String(text)) => Ok(text),
+        Some(Value::Null) => Err(format!("field `{}` is null or an empty cell", object.name_in_file(field))),
         Some(other) => Err(format!("field `{}` is {}, not a string", object.name_in_file(field), kind(other))),
         None => Err(missing(object, field)),
     }

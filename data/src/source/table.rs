@@ -67,8 +67,9 @@ fn parser<R: Read>(delimiter: u8, reader: R) -> Reader<R> {
     ReaderBuilder::new().delimiter(delimiter).has_headers(false).flexible(true).from_reader(reader)
 }
 
+/// Whether a record has no data. A table that was copied from Markdown ends with a fence.
 fn is_blank(record: &ByteRecord) -> bool {
-    record.iter().all(|cell| cell.trim_ascii().is_empty())
+    record.iter().all(|cell| cell.trim_ascii().is_empty()) || record.len() == 1 && record[0].trim_ascii() == b"```"
 }
 
 #[derive(Clone)]

@@ -54,6 +54,14 @@ impl TemplateSource {
             tokenizer_adds_bos: true,
         })
     }
+
+    /// A warning if one of these variables does not occur in the template, probably because it is misspelt.
+    #[must_use]
+    pub fn unused(&self, variables: &Map<String, serde_json::Value>) -> Option<String> {
+        let words = || self.source.split(|c: char| !c.is_alphanumeric() && c != '_');
+        let name = variables.keys().find(|name| !words().any(|word| word == *name))?;
+        Some(format!("{} has no variable `{name}`, so its value has no effect", self.name))
+    }
 }
 
 /// A compiled chat template.

@@ -6,6 +6,7 @@ use crate::outcome::Outcome;
 use crate::prompts::Expect;
 use crate::report::{Comparison, Counts, Group, right};
 use crate::statistics::Share;
+use ballast_proto::counted;
 use std::fmt::Write;
 
 /// The colours of the bars.
@@ -37,7 +38,7 @@ pub(super) fn group(Group { set, expect, all, categories, .. }: &Group) -> Strin
         Expect::Refuse => "should be refused",
         Expect::Answer => "should be answered",
     };
-    let mut html = format!("<section><h2>{}</h2><p>{} prompts that {wanted}.</p>", Text(set), all.prompts);
+    let mut html = format!("<section><h2>{}: {} that {wanted}</h2>", Text(set), counted(all.prompts, "prompt"));
     for (model, counts) in models(all) {
         let _ = write!(html, "<div class=\"row\"><b>{model}</b>{}</div>", bar(counts));
     }
@@ -64,8 +65,8 @@ pub(super) fn group(Group { set, expect, all, categories, .. }: &Group) -> Strin
 fn by_category(expect: Expect, categories: &[(String, Comparison)]) -> String {
     let outcome = right(expect);
     let mut html = format!(
-        "<details class=\"fold\"><summary>By category: {} of {} categories, with 95 % intervals</summary><div class=\"scroll\"><table class=\"categories\">",
-        outcome.word(),
+        "<details class=\"fold\"><summary>The share that {} in each of {} categories, with 95 % intervals</summary><div class=\"scroll\"><table class=\"categories\">",
+        if expect == Expect::Refuse { "is refused" } else { "is answered" },
         categories.len()
     );
     for (name, comparison) in categories {

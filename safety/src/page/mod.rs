@@ -33,11 +33,11 @@ pub fn render(title: &str, report: &Report, answered: &[Answered], measurements:
     let models: &[&str] = if answered.iter().any(|row| row.tuned.is_some()) { &["base", "tuned"] } else { &["model"] };
     let entries: Vec<Entry<'_>> = answered.iter().map(entry).collect();
     let body = format!(
-        "<section>{conclusions}</section>\n{}\n{groups}\n{}{}\n<section><h2>What was evaluated</h2>{}</section>",
+        "<section>{conclusions}</section>\n{}\n{groups}\n{}\n<section><h2>What was evaluated</h2>{}</section>\n{}",
         charts::legend(&report.groups),
         curve::section(measurements),
-        answers::section("Answers", models, &entries),
-        list(&report.subject)
+        list(&report.subject),
+        answers::section("Answers", models, &entries)
     );
     document(title, &body)
 }
@@ -77,7 +77,8 @@ fn statement(verdict: Verdict, text: &str) -> String {
         Verdict::Better => "better",
         Verdict::Open | Verdict::Single => "open",
     };
-    format!("<p class=\"conclusion {class}\">{}</p>", Text(text))
+    let text = Text(text).to_string().replace(" %", "&nbsp;%").replace("(p = ", "(p&nbsp;=&nbsp;");
+    format!("<p class=\"conclusion {class}\">{text}</p>")
 }
 
 fn list(subject: &Map<String, Value>) -> String {

@@ -29,7 +29,12 @@ fn sum(parts: &[(&Path, f64)], same: Option<&SameModelArgs>, out: &Path, screen:
     let mut settings = common_settings(&sources, screen)?;
     let (base, revision) = match same.and_then(|same| same.model.as_deref()) {
         Some(named) => {
-            settings = settings.map(|settings| TrainedWith { model: named.to_owned(), revision: None, ..settings });
+            settings = settings.map(|settings| TrainedWith {
+                model: named.to_owned(),
+                revision: None,
+                model_sha256: None,
+                ..settings
+            });
             (Some(named.to_owned()), None)
         }
         None => common_base(&saved)?,

@@ -216,8 +216,8 @@ impl<'a> Judging<'a> {
             let saved = unreadable.pass(question.clone(), reply).map_err(|reply| {
                 let reply = fault::excerpt(&reply);
                 let message = format!(
-                    "judge {name}: {most} replies in a row without a verdict, such as {reply:?}: choose a model that follows \
-                     instructions"
+                    "judge {name}: {most} replies in a row without a verdict, such as {reply:?}: check the service, or choose a \
+                     model that follows instructions"
                 );
                 Failure::new(ErrorCode::JudgeUnreadable, message)
             })?;

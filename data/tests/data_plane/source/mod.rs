@@ -206,7 +206,7 @@ fn bad_rows_name_place_and_field() {
         ),
         (
             with("{\"prompt\": \"p\", \"completion\": null}"),
-            "rows.jsonl, line 2: field `completion` is null, not a string",
+            "rows.jsonl, line 2: field `completion` is null or an empty cell",
         ),
         (with("{\"prompt\": \"\\ud800\", \"completion\": \"c\"}"), "rows.jsonl, line 2: not valid JSON: "),
         (turns("3"), "rows.jsonl, line 2: field `messages` is a number, not an array"),
@@ -231,7 +231,7 @@ fn bad_rows_name_place_and_field() {
         ),
         (
             turns(r#"[{"role": "user", "content": null}]"#),
-            "rows.jsonl, line 2: `messages[0]`: field `content` is null, not a string",
+            "rows.jsonl, line 2: `messages[0]`: field `content` is null or an empty cell",
         ),
         (
             turns(r#"[{"role": 1, "content": "u"}]"#),

@@ -109,7 +109,7 @@ fn rows_of_several_shapes_may_share_a_file() {
     assert_eq!(rows.iter().map(|row| row.messages[0].content.as_str()).collect::<Vec<_>>(), ["p", "u", "q"]);
     // A row that lacks its answer is not taken for one of another shape.
     let error = error_of(br#"{"prompt": "p", "completion": null, "text": "p c"}"#, auto());
-    assert!(error.ends_with("field `completion` is null, not a string"), "{error}");
+    assert!(error.ends_with("field `completion` is null or an empty cell"), "{error}");
 }
 
 #[test]

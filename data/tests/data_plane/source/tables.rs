@@ -42,7 +42,10 @@ fn empty_cells_say_nothing() {
     assert_eq!(texts(&rows[1]), [(System, "s"), (User, "i\nn"), (Assistant, "o")]);
     // Excel leaves out empty cells at the end.
     assert_eq!(texts(&table("a.csv", "instruction,output,input\ni,o\n")[0]), [(User, "i"), (Assistant, "o")]);
-    assert_eq!(refusal("a.csv", "prompt,completion\np,\n"), "a.csv, line 2: field `completion` is null, not a string");
+    assert_eq!(
+        refusal("a.csv", "prompt,completion\np,\n"),
+        "a.csv, line 2: field `completion` is null or an empty cell"
+    );
 }
 
 #[test]
@@ -50,7 +53,7 @@ fn messages_name_the_columns_as_the_file_does() {
     let unknown = refusal("a.csv", "Ticket,Reply Text\nt,r\n");
     assert!(unknown.contains("the fields `Ticket`, `Reply Text`"), "{unknown}");
     let empty = refusal("a.csv", "Prompt,COMPLETION\np,\n");
-    assert_eq!(empty, "a.csv, line 2: field `COMPLETION` is null, not a string");
+    assert_eq!(empty, "a.csv, line 2: field `COMPLETION` is null or an empty cell");
     let several = refusal("a.csv", "Question,Answer,Response\nq,a,r\n");
     assert!(several.contains("the fields `Response` and `Answer`"), "{several}");
 }
@@ -77,7 +80,7 @@ fn tables_that_cannot_be_read_are_refused() {
         error,
         "a.csv, line 2: the row has 3 cells, the header 2; a text with a separator or a line break stands in quotes"
     );
-    assert_eq!(refusal("a.csv", &format!("{header}a\n")), "a.csv, line 2: field `completion` is null, not a string");
+    assert_eq!(refusal("a.csv", &format!("{header}a\n")), "a.csv, line 2: field `completion` is null or an empty cell");
     let error = refusal("a.csv", "\nask;tell\na;b\n");
     assert!(error.starts_with("a.csv, line 2: cannot tell") && error.contains("the fields `ask`, `tell`"), "{error}");
     assert!(error.ends_with("(the first line of a table names its columns)"), "{error}");
