@@ -111,6 +111,8 @@ pub(super) struct Run {
     /// Workers whose ring addresses nobody can connect to, and those who cannot connect to anyone's.
     pub(super) unreachable: BTreeSet<WorkerId>,
     pub(super) walled_in: BTreeSet<WorkerId>,
+    /// Workers that never say whether they could connect.
+    pub(super) silent: BTreeSet<WorkerId>,
     /// What its workers compute with.
     pub(super) fingerprint: NumericsFingerprint,
     /// State hashes of the steps that are recorded and not void.
@@ -121,9 +123,9 @@ impl Run {
     pub(super) fn new(settings: Settings) -> Self {
         let (trace, last) = (Trace::default(), Vec::new());
         let ledger = (1..=settings.head).map(|step| (step, vec![step as u8; 32])).collect();
-        let (unreachable, walled_in) = Default::default();
+        let (unreachable, walled_in, silent) = Default::default();
         let (state, fingerprint) = (State::new(settings), fingerprint());
-        Self { state, now: 0, trace, last, unreachable, walled_in, fingerprint, ledger }
+        Self { state, now: 0, trace, last, unreachable, walled_in, silent, fingerprint, ledger }
     }
 
     /// An event, and what workers find who are asked to connect to each other after it.
@@ -135,6 +137,9 @@ impl Run {
             let Effect::Send { worker, message: Message::TryAddress(other) } = effects.remove(at) else {
                 unreachable!()
             };
+            if self.silent.contains(&worker) {
+                continue;
+            }
             let of = other.worker_id;
             let fails = self.unreachable.contains(&of) || self.walled_in.contains(&worker);
             let error = if fails { "connection refused".into() } else { String::new() };

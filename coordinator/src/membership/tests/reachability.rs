@@ -84,6 +84,26 @@ fn who_is_not_reached_for_long_loses_its_place() {
     assert_eq!((run.state.phase(), run.state.world_size()), (&Phase::Training, 1));
 }
 
+#[test]
+fn a_connection_test_without_a_response_passes_after_two_leases() {
+    let mut run = Run::new(Settings { total_steps: 100, ..settings(2) });
+    let a = run.join("a");
+    run.ready(a);
+    run.now = 50;
+    run.feed(Event::Tick);
+    run.commit(1);
+    let b = run.join("b");
+    run.silent.insert(b);
+    run.ready(b);
+    let over = run.now + 2 * settings(2).timeouts.lease_ms;
+    wait(&mut run, over - 10);
+    assert_eq!(run.state.boundary(), (100, true), "the generation continues meanwhile");
+    wait(&mut run, over);
+    assert!(run.state.boundary().0 < 100);
+    to_the_boundary(&mut run);
+    assert_eq!(ranks(&run), [a, b]);
+}
+
 /// At the beginning nobody has anything to lose: whose address fails is left out, whoever was there first.
 #[test]
 fn a_first_worker_that_nobody_reaches_leaves_the_others_together() {
