@@ -4,7 +4,6 @@
 #[cfg(test)]
 mod crash_points;
 #[cfg(any(test, feature = "simulation"))]
-#[cfg_attr(not(feature = "simulation"), expect(unreachable_pub, reason = "only simulations use it from outside"))]
 pub mod simulated;
 
 use std::{
