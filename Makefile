@@ -13,7 +13,7 @@ CACHE := $(or $(XDG_CACHE_HOME),$(HOME)/.cache)/ballast
 # The interpreter of bench/make-peft-env.sh's environment.
 PEFT ?= $(CACHE)/peft-env/python
 # A directory of golden files (losses, gradients, adapters of a PEFT run), for `make parity`.
-GOLDEN ?= worker/tests/fixtures/peft-tiny
+GOLDEN ?= engine/tests/fixtures/peft-tiny
 # A run directory whose adapter `make adapter-check` loads in peft.
 RUN ?= runs/smollm2-gsm8k
 # Another directory of libcuda, libcublasLt and libnccl for `make test-cuda`; ours is the software device.
@@ -118,7 +118,7 @@ test: test-study cuda softgpu
 	@$(MAKE) --no-print-directory --jobs=2 --output-sync=line --assume-old=cuda --assume-old=softgpu test-host test-cuda \
 		LEFT_OUT='$(SLOW_CUDA:%=--skip %)'
 
-# Two modules of the worker's tests need a device.
+# Two modules of the engine's tests need a device.
 test-host: softgpu
 	$(HOST_TEST) --tests -- --skip whole_model:: --skip cuda_memory::
 

@@ -3,11 +3,12 @@
 //!
 //! Only this crate depends on it, so that a commit does not recompile the others.
 
-use sha2::{Digest, Sha256};
 use std::error::Error;
+use std::hash::Hasher;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::{env, fs, io};
+use twox_hash::XxHash64;
 
 /// The revision, for builds without git, such as from an archive or in an image.
 const REVISION: &str = "BALLAST_REVISION";
@@ -18,7 +19,7 @@ const SHORT: usize = 12;
 /// The crate that only contains tests.
 const TESTS: &str = "e2e";
 /// The parts of a crate that are compiled into the binary.
-const PARTS: [&str; 5] = ["Cargo.toml", "build.rs", "src", "proto", "cuda"];
+const PARTS: [&str; 6] = ["Cargo.toml", "build.rs", "src", "proto", "cuda", "allocator"];
 
 fn main() {
     println!("cargo::rerun-if-env-changed={REVISION}");
@@ -82,7 +83,7 @@ impl Sources {
             Some(revision) if !changed => Ok(revision.to_owned()),
             revision => {
                 let revision = revision.map(|revision| format!("{revision}, ")).unwrap_or_default();
-                Ok(format!("{revision}sources {}", short(&self.sha256()?)))
+                Ok(format!("{revision}sources {}", self.hash()?))
             }
         }
     }
@@ -106,14 +107,14 @@ impl Sources {
     }
 
     /// Hash of the names and contents of all files.
-    fn sha256(&self) -> io::Result<String> {
-        let mut hasher = Sha256::new();
+    fn hash(&self) -> io::Result<String> {
+        let mut hasher = XxHash64::default();
         for file in &self.files {
             let (name, content) = (file.strip_prefix(&self.workspace).unwrap_or(file), fs::read(file)?);
-            hasher.update(format!("{} {}\n", name.display(), content.len()));
-            hasher.update(content);
+            hasher.write(format!("{} {}\n", name.display(), content.len()).as_bytes());
+            hasher.write(&content);
         }
-        Ok(format!("{:x}", hasher.finalize()))
+        Ok(format!("{:016x}", hasher.finish())[..SHORT].to_owned())
     }
 
     /// The files that trigger a new build: the sources, and in release builds also git's record of the current commit.

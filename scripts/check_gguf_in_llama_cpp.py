@@ -20,7 +20,7 @@ from peft import LoraConfig, get_peft_model
 from tokenizers import Tokenizer, models, pre_tokenizers
 from transformers import AutoModelForCausalLM
 
-VARIANTS = pathlib.Path(__file__).resolve().parents[1] / "worker/tests/fixtures/variants"
+VARIANTS = pathlib.Path(__file__).resolve().parents[1] / "engine/tests/fixtures/variants"
 # Six tokens: llama.cpp ignores Mistral's window, which has this size.
 PROMPT = "Helpful"
 TOLERANCES = {"f16": 0.01, "q8_0": 0.1, "adapter": 0.01}

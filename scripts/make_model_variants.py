@@ -2,7 +2,7 @@
 """Makes the fixtures of every supported model variant: tiny random models and what transformers and peft compute with them.
 
     bench/make-peft-env.sh
-    ~/.cache/ballast/peft-env/python scripts/make_model_variants.py [DIR]        DIR: worker/tests/fixtures/variants
+    ~/.cache/ballast/peft-env/python scripts/make_model_variants.py [DIR]        DIR: engine/tests/fixtures/variants
 
 Each variant becomes DIR/<name>/ in the layout of the golden directories that `make parity` reads:
 
@@ -141,7 +141,7 @@ def make(name, directory):
 
 
 def main():
-    target = pathlib.Path(sys.argv[1]) if len(sys.argv) > 1 else ROOT / "worker/tests/fixtures/variants"
+    target = pathlib.Path(sys.argv[1]) if len(sys.argv) > 1 else ROOT / "engine/tests/fixtures/variants"
     torch.set_num_threads(1)
     torch.use_deterministic_algorithms(True)
     for name in VARIANTS:

@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Records the loss and the LoRA gradient of every objective on the golden model, by PyTorch's autograd in f64.
 
-Run it with the interpreter of `make peft-env`. worker/tests/training/whole_model/objectives.rs reads the result.
+Run it with the interpreter of `make peft-env`. engine/tests/training/whole_model/objectives.rs reads the result.
 """
 
 import json
@@ -15,7 +15,7 @@ from safetensors.torch import load_file, save_file
 from torch.nn import functional
 from transformers import AutoModelForCausalLM
 
-GOLDEN = Path(__file__).resolve().parent.parent / "worker/tests/fixtures/peft-tiny"
+GOLDEN = Path(__file__).resolve().parent.parent / "engine/tests/fixtures/peft-tiny"
 PROMPT = 3
 LENGTHS = [11, 7, 6, 9]
 

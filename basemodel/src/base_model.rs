@@ -1,7 +1,6 @@
 //! An open base model.
 
 use crate::architecture::{config, gguf as gguf_architecture};
-use crate::encoding::Encoding;
 use crate::gguf::{self, Gguf, Metadata};
 use crate::hash::{self, Content};
 use crate::mapped::MappedFile;
@@ -9,6 +8,7 @@ use crate::transformers_files::{self, TransformersFile};
 use crate::weights::Weights;
 use crate::{Architecture, Error, SpecialTokens, Tensor, chat_template, files, safetensors, stop, tokenizer};
 use ::safetensors::Dtype;
+use ballast_tensor::Encoding;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 use tokenizers::Tokenizer;

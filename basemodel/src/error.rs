@@ -1,9 +1,9 @@
-//! Errors of base models and of downloads from the hub.
+//! Errors of base models.
 
 use ballast_proto::{Coded, ErrorCode};
 use std::path::{Path, PathBuf};
 
-/// Why a base model, or a data set on the hub, cannot be used. Every message names the file or tensor.
+/// Why a base model cannot be used. Every message names the file or tensor.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// There is no such model, or `model.source` is invalid.
@@ -51,17 +51,9 @@ pub enum Error {
         /// The file.
         file: PathBuf,
     },
-    /// The data set, subset or split does not exist on the hub.
-    #[error("{0}")]
-    Dataset(String),
-    /// A model or data set could not be downloaded. The message never contains the token.
-    #[error("cannot download {repo}: {what}")]
-    Download {
-        /// `hf:owner/name`.
-        repo: String,
-        /// Why, and what to do.
-        what: String,
-    },
+    /// The model cannot be had from the hub.
+    #[error(transparent)]
+    Hub(#[from] ballast_hub::Error),
     /// The tokenizer cannot be loaded or rebuilt.
     #[error("tokenizer of {}: {what}", file.display())]
     Tokenizer {
@@ -107,8 +99,7 @@ impl Coded for Error {
             Self::Malformed { .. } => ErrorCode::ModelMalformed,
             Self::Tensor { .. } => ErrorCode::ModelTensor,
             Self::Changed { .. } => ErrorCode::ModelMismatch,
-            Self::Dataset(_) => ErrorCode::DataUnreadable,
-            Self::Download { .. } => ErrorCode::ModelDownload,
+            Self::Hub(error) => error.code(),
             Self::Tokenizer { .. } => ErrorCode::Tokenizer,
         }
     }

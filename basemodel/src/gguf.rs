@@ -10,6 +10,8 @@ mod model;
 mod names;
 mod original;
 mod reader;
+#[cfg(test)]
+mod tests;
 mod writer;
 
 pub use adapter::{AdaptedLayer, write_adapter};
@@ -17,12 +19,11 @@ pub(crate) use metadata::{Array, Metadata, Value};
 pub use model::{ChangeRow, GgufModel};
 pub(crate) use original::original;
 pub(crate) use writer::Fields;
-pub use writer::GgufType;
 
-use crate::encoding::Encoding;
 use crate::mapped::MappedFile;
 use crate::weights::{StoredTensor, Weights};
 use crate::{Architecture, Error};
+use ballast_tensor::Encoding;
 use reader::Reader;
 use std::collections::{BTreeMap, HashMap};
 use std::ops::Range;

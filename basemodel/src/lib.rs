@@ -1,7 +1,7 @@
 //! Reads a base model: architecture, weights, tokenizer and chat template.
 //!
 //! The coordinator needs tokenizer, chat template and hash, the workers need the weights. This crate knows neither the
-//! network protocol nor any tensor operation. [`ModelSource`] is the location of a model, [`BaseModel`] its content.
+//! gRPC protocol nor any tensor operation. [`ModelSource`] is the location of a model, [`BaseModel`] its content.
 //! Everything that is read here is untrusted input and is validated.
 // Only `mapped` may contain unsafe code: memory maps need it.
 #![deny(unsafe_code)]
@@ -10,29 +10,26 @@ mod architecture;
 mod base_model;
 mod chat_template;
 mod contain;
-mod encoding;
+mod download;
 mod error;
 mod files;
 mod gguf;
 mod hash;
-mod hub;
 mod mapped;
 mod safetensors;
 mod source;
 mod special_tokens;
 mod stop;
-mod tensor;
 mod tokenizer;
 mod transformers_files;
 mod weights;
 
 pub use architecture::{Activation, Architecture, Projection, QkNorm, RotaryScaling};
+pub use ballast_tensor::{Elements, GgufType, Tensor};
 pub use base_model::{BaseModel, StoredWeights};
 pub use contain::{contain, contains_panic};
 pub use error::Error;
-pub use gguf::{AdaptedLayer, ChangeRow, GgufModel, GgufType, write_adapter};
-pub use hub::{Hub, Transfer, http};
+pub use gguf::{AdaptedLayer, ChangeRow, GgufModel, write_adapter};
 pub use source::ModelSource;
 pub use special_tokens::SpecialTokens;
-pub use tensor::{Elements, Tensor};
 pub use transformers_files::TransformersFile;

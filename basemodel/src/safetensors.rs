@@ -1,11 +1,11 @@
 //! Safetensors checkpoints: a single file, or several shards with an index.
 
 use crate::Error;
-use crate::encoding::Encoding;
 use crate::files;
 use crate::mapped::MappedFile;
 use crate::weights::{StoredTensor, Weights};
 use ::safetensors::{Dtype, SafeTensors};
+use ballast_tensor::Encoding;
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;

@@ -1,14 +1,12 @@
 //! The location of a base model.
 
-use crate::hub::{is_name, is_revision};
-use crate::{BaseModel, Error, Hub, Transfer};
+use crate::{BaseModel, Error, download};
+use ballast_hub::{DEFAULT_REVISION, Hub, Transfer, is_name, is_revision};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 /// Prefix of models on the hub.
 const HUB_PREFIX: &str = "hf:";
-/// The default revision.
-pub(crate) const DEFAULT_REVISION: &str = "main";
 
 /// A parsed `model.source`.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -99,8 +97,12 @@ impl ModelSource {
     /// As [`Self::fetch`].
     pub fn fetch_from(&self, hub: &Hub) -> Result<BaseModel, Error> {
         match self {
-            Self::Hub { repo, file: None, revision } => BaseModel::open_directory(&hub.checkpoint(repo, revision)?),
-            Self::Hub { repo, file: Some(file), revision } => BaseModel::open_gguf(&hub.gguf(repo, file, revision)?),
+            Self::Hub { repo, file: None, revision } => {
+                BaseModel::open_directory(&download::checkpoint(hub, repo, revision)?)
+            }
+            Self::Hub { repo, file: Some(file), revision } => {
+                BaseModel::open_gguf(&download::gguf(hub, repo, file, revision)?)
+            }
             Self::Directory(_) | Self::Gguf(_) => self.fetch(),
         }
     }

@@ -11,10 +11,11 @@ pub(crate) use to_gguf::to_gguf;
 
 use crate::gguf::Metadata;
 use crate::{Error, contain, files};
-use serde_json::{Value, from_value, json};
+use serde_json::{Value, json};
+use std::fmt::Display;
 use std::path::Path;
 use tokenizers::models::bpe::BpeBuilder;
-use tokenizers::{AddedToken, DecoderWrapper, NormalizerWrapper, PostProcessorWrapper, PreTokenizerWrapper, Tokenizer};
+use tokenizers::{AddedToken, Tokenizer};
 use vocabulary::Vocabulary;
 
 /// Loads a `tokenizer.json`.
@@ -42,8 +43,16 @@ pub(crate) fn from_gguf(metadata: &Metadata) -> Result<Tokenizer, Error> {
 
 fn build(bytes: &[u8], file: &Path) -> Result<Tokenizer, Error> {
     // The library panics if a part of the description is not JSON or has the wrong type.
-    serde_json::from_slice::<Value>(bytes).map_err(|e| Error::tokenizer(file, format!("is not JSON: {e}")))?;
-    guarded(file, || Tokenizer::from_bytes(bytes))
+    let not_json = |reason: &dyn Display| Error::tokenizer(file, format!("is not JSON: {reason}"));
+    let description = str::from_utf8(bytes).map_err(|e| not_json(&e))?;
+    description.parse::<Value>().map_err(|e| not_json(&e))?;
+    guarded(file, || parse(description))
+}
+
+/// Reads the text of a `tokenizer.json`. The library's other functions for this are generic: each would compile all
+/// its parsers again in this crate.
+fn parse(description: &str) -> tokenizers::Result<Tokenizer> {
+    description.parse()
 }
 
 /// Builds a tokenizer and converts panics of the library, which occur for invalid input, into errors.
@@ -64,12 +73,15 @@ struct Parts {
 
 impl Parts {
     fn assemble(self, post_processor: Value, added: Vec<AddedToken>) -> tokenizers::Result<Tokenizer> {
-        let mut tokenizer = Tokenizer::new(self.model.build()?);
-        tokenizer
-            .with_normalizer(from_value::<Option<NormalizerWrapper>>(self.normalizer)?)?
-            .with_pre_tokenizer(from_value::<Option<PreTokenizerWrapper>>(self.pre_tokenizer)?)
-            .with_post_processor(from_value::<Option<PostProcessorWrapper>>(post_processor)?)
-            .with_decoder(from_value::<Option<DecoderWrapper>>(self.decoder)?);
+        let description = json!({
+            "normalizer": self.normalizer,
+            "pre_tokenizer": self.pre_tokenizer,
+            "post_processor": post_processor,
+            "decoder": self.decoder,
+            "model": {"type": "BPE", "vocab": {}, "merges": []},
+        });
+        let mut tokenizer = parse(&description.to_string())?;
+        tokenizer.with_model(self.model.build()?);
         tokenizer.add_tokens(added)?;
         Ok(tokenizer)
     }

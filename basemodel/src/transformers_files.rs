@@ -119,7 +119,7 @@ mod tests {
 
     #[test]
     fn configurations_of_all_families_are_written_as_they_are_read() {
-        let variants = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../worker/tests/fixtures/variants");
+        let variants = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../engine/tests/fixtures/variants");
         let mut families = std::collections::BTreeSet::new();
         for variant in fs::read_dir(variants).unwrap() {
             let file = variant.unwrap().path().join("model/config.json");

@@ -2,8 +2,8 @@
 
 use crate::Error;
 use crate::Tensor;
-use crate::encoding::Encoding;
 use crate::mapped::MappedFile;
+use ballast_tensor::Encoding;
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::path::{Path, PathBuf};

@@ -13,7 +13,7 @@ fn open(path: &Path) -> BaseModel {
 
 /// A copy of a small random model, with a tokenizer of three tokens.
 fn variant(name: &str, directory: &Path) -> BaseModel {
-    let variants = Path::new(env!("CARGO_MANIFEST_DIR")).join("../worker/tests/fixtures/variants");
+    let variants = Path::new(env!("CARGO_MANIFEST_DIR")).join("../engine/tests/fixtures/variants");
     for file in fs::read_dir(variants.join(name).join("model")).unwrap().map(Result::unwrap) {
         fs::copy(file.path(), directory.join(file.file_name())).unwrap();
     }

@@ -28,7 +28,7 @@ NAME = "ballast-gpu"
 MOST_BYTES = 60 << 20
 
 PROFILE = "bundle"
-PACKAGES = ["ballast-cli", "ballast-e2e", "ballast-kernels", "ballast-worker"]
+PACKAGES = ["ballast-cli", "ballast-e2e", "ballast-engine", "ballast-kernels"]
 FEATURES = "ballast-cli/cuda,ballast-e2e/cuda,ballast-kernels/reference"
 BINARIES = ["ballast", "dump_samples", "parity"]
 EXAMPLES = ["traffic"]
@@ -41,14 +41,14 @@ FILES = [
     "e2e/fixtures",
     "examples/data/LICENSE-GSM8K",
     "examples/data/gsm8k-train-400.jsonl",
-    "worker/tests/fixtures/peft-tiny",
+    "engine/tests/fixtures/peft-tiny",
 ]
 
 
 def tests():
     """The test executables that need a device: name, directory of the package, filter. A new file is one of them."""
     whole = lambda package: [(path.stem, package, "") for path in sorted((ROOT / package / "tests").glob("cuda*.rs"))]
-    return [*whole("kernels"), ("training", "worker", "whole_model::"), *whole("e2e")]
+    return [*whole("kernels"), ("training", "engine", "whole_model::"), *whole("e2e")]
 
 
 def build(cargo, rehearsed):

@@ -17,8 +17,8 @@ pub(crate) use rank::{
 
 use crate::connection::COORDINATOR;
 use crate::version::BUILD;
+use ballast_engine::Device;
 use ballast_proto::ErrorCode;
-use ballast_worker::Device;
 use clap::builder::PossibleValuesParser;
 use clap::{Args, Parser, Subcommand, ValueEnum};
 use std::ffi::OsString;

@@ -2,7 +2,7 @@
 
 use crate::args::LogFormat;
 use crate::screen::Screen;
-use ballast_basemodel::Transfer;
+use ballast_hub::Transfer;
 use indicatif::ProgressBar;
 use std::time::Duration;
 

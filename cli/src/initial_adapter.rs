@@ -3,10 +3,10 @@
 use crate::evaluation::{TrainedWith, adapter_directory};
 use crate::failure::coded;
 use ballast_basemodel::BaseModel;
+use ballast_engine::initial::InitialAdapter;
 use ballast_proto::{ErrorCode, Failure};
 use ballast_runfile::{Lora, Origin, Resolved, TargetModules};
 use ballast_storage::checkpoint::RUN_FILE;
-use ballast_worker::initial::InitialAdapter;
 
 /// Reads the adapter, if the run has one, and gives the run its rank, scaling and target modules.
 pub(crate) fn adopt(resolved: &mut Resolved, model: &BaseModel) -> anyhow::Result<Option<InitialAdapter>> {

@@ -3,13 +3,13 @@
 use crate::golden::{Golden, Sample, Tensor, Tensors};
 use anyhow::{Context, Result};
 use ballast_basemodel::BaseModel;
+use ballast_engine::collective::SingleRank;
+use ballast_engine::model::{Batch, Decoder, Pass, Rows};
+use ballast_engine::progress::Progress;
+use ballast_engine::trainer::Trainer;
 use ballast_kernels::cpu::{CpuBackend, Isa};
 use ballast_kernels::{Backend, PackedLayout, Storage};
 use ballast_proto::v1::{MicroBatch, Sequence, StepShard, TokenRange};
-use ballast_worker::collective::SingleRank;
-use ballast_worker::model::{Batch, Decoder, Pass, Rows};
-use ballast_worker::progress::Progress;
-use ballast_worker::trainer::Trainer;
 use bytes::Bytes;
 use safetensors::tensor::{Dtype, TensorView, serialize};
 use std::sync::Arc;

@@ -186,7 +186,7 @@ fn crates_use_each_other_as_the_architecture_says() {
             used.sort_unstable();
             assert_eq!(used, listed, "{name}: its Cargo.toml and docs/architecture.md differ");
         }
-        above.push(name);
+        above.push(name.rsplit('/').next().unwrap());
     }
     assert!(above.len() > 10);
 }

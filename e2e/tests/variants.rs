@@ -11,7 +11,7 @@ use std::path::Path;
 
 /// `stored` is the file name of the base model: `model` or `model.gguf`.
 fn check(variant: &str, stored: &str) {
-    let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("../worker/tests/fixtures/variants").join(variant);
+    let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("../engine/tests/fixtures/variants").join(variant);
     let source = directory.join(stored);
     let model = ModelSource::parse(source.to_str().unwrap(), None).unwrap().fetch().unwrap();
     let parity = compare(&Golden::read(&directory).unwrap(), &model, 1, Storage::F32).unwrap();
@@ -29,7 +29,7 @@ macro_rules! variants {
         /// Every fixture must have a test.
         #[test]
         fn every_fixture_is_tested() {
-            let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("../worker/tests/fixtures/variants");
+            let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("../engine/tests/fixtures/variants");
             let mut found: Vec<String> =
                 directory.read_dir().unwrap().map(|entry| entry.unwrap().file_name().into_string().unwrap()).collect();
             found.sort();

@@ -12,6 +12,7 @@ mod error;
 pub mod fault;
 mod inference;
 pub mod json;
+mod routes;
 mod secret;
 pub mod security;
 mod sequence;
@@ -21,6 +22,7 @@ pub use blocking::Blocking;
 pub use counted::counted;
 pub use error::{Coded, ErrorCode, Failure, exit};
 pub use inference::{ModelSizes, scored_tokens};
+pub use routes::Routes;
 pub use secret::CommunicatorSecret;
 pub use sequence::common_prefix;
 

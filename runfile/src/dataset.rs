@@ -1,6 +1,6 @@
 //! Data sets on the hub as named in a run file: `hf:owner/dataset@revision?subset=NAME&split=NAME`.
 
-use ballast_basemodel::{Error, Hub, ModelSource};
+use ballast_hub::{Error, Hub, is_name, is_revision};
 use std::path::{Path, PathBuf};
 
 /// Prefix of names on the hub.
@@ -35,9 +35,7 @@ impl Dataset {
         let (repository, parts) = address.split_once('?').map_or((address, None), |(name, parts)| (name, Some(parts)));
         let (name, revision) =
             repository.split_once('@').map_or((repository, None), |(name, revision)| (name, Some(revision)));
-        // Names and revisions have the same syntax for models and data sets.
-        if !matches!(ModelSource::parse(&format!("{ON_HUB}{name}"), revision), Ok(ModelSource::Hub { file: None, .. }))
-        {
+        if name.split('/').count() != 2 || !name.split('/').all(is_name) || !revision.is_none_or(is_revision) {
             return Err("does not name a data set on the hub".into());
         }
         let mut dataset = Self { name: name.into(), revision: revision.map(str::to_owned), subset: None, split: None };

@@ -1,3 +1,3 @@
 //! Sessions for simulations: without threads, over a simulated network, and with an engine of the caller's.
 
-pub use crate::session::simulation::{AddressCheck, CollectiveSetup, Engine, Export, Loader, WorkerEndpoint, work};
+pub use crate::session::simulation::{AddressCheck, WorkerEndpoint, work};

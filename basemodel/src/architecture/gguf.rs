@@ -2,8 +2,8 @@
 
 use super::{Activation, Architecture, QkNorm, RotaryScaling};
 use crate::Error;
-use crate::encoding::{self, Encoding};
 use crate::gguf::{Gguf, Metadata};
+use ballast_tensor::Encoding;
 
 /// Properties of a `general.architecture` that its metadata does not contain.
 #[derive(Clone, Copy)]
@@ -170,11 +170,10 @@ fn rotary_scaling(
             if tensor.encoding != Encoding::F32 || tensor.shape != [architecture.head_dim / 2] {
                 return Err(keys.unsupported("the form of tensor rope_freqs.weight"));
             }
-            let mut factors = vec![0.0; architecture.head_dim / 2];
             let stored = bytes.get(tensor.range.clone());
             let stored =
                 stored.ok_or_else(|| Error::malformed(file, "tensor rope_freqs.weight lies beyond its end"))?;
-            encoding::decode(&Encoding::F32, stored, 0, &mut factors);
+            let factors: Vec<f32> = stored.as_chunks().0.iter().copied().map(f32::from_le_bytes).collect();
             let original = keys.size("rope.scaling.original_context_length")?.unwrap_or(8192);
             derive_llama3(&factors, architecture.rope_theta, original)
                 .ok_or_else(|| keys.unsupported("tensor rope_freqs.weight with other factors than Llama 3's"))

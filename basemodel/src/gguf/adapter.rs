@@ -2,9 +2,10 @@
 //!
 //! The format is that of llama.cpp's `convert_lora_to_gguf.py`.
 
-use super::writer::{self, GgufType, Listed};
+use super::writer::{self, Listed};
 use super::{Value, names};
 use crate::Architecture;
+use ballast_tensor::GgufType;
 
 /// The adapter of one linear layer.
 #[derive(Clone, Copy, Debug)]

@@ -1,8 +1,9 @@
 //! Writes whole models for llama.cpp, as its `convert_hf_to_gguf.py` does.
 
-use super::writer::{self, BLOCK, GgufType, Listed};
+use super::writer::{self, Listed};
 use super::{Value, hyperparameters, names};
-use crate::{BaseModel, Error, Tensor};
+use crate::{BaseModel, Error};
+use ballast_tensor::{GgufType, Tensor};
 use rayon::prelude::*;
 
 /// Changes a row of a matrix before it is rounded. It gets the Hugging Face name of the tensor and the number of the row there.
@@ -48,7 +49,7 @@ impl<'a> GgufModel<'a> {
         let tensors = architecture.required_tensors().into_iter().map(|(source, shape)| {
             let name = names::llama_cpp_tensor(&source, architecture).ok_or_else(|| unsupported(&source))?;
             let kind = match shape[..] {
-                [_, columns] if kind == GgufType::Q8_0 && !columns.is_multiple_of(BLOCK) => GgufType::F16,
+                [_, columns] if !kind.fits(columns) => GgufType::F16,
                 [_, _] => kind,
                 _ => GgufType::F32,
             };

@@ -1,8 +1,8 @@
 //! The command line of `ballast evaluate`.
 
+use ballast_engine::Device;
 use ballast_proto::{ErrorCode, Failure};
 use ballast_runfile::{self as runfile, Cluster, Data, Security};
-use ballast_worker::Device;
 use clap::{ArgGroup, Args};
 use serde_json::Value;
 use std::net::SocketAddr;

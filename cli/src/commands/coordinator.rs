@@ -10,8 +10,8 @@ use crate::supervise::LocalWorkers;
 use crate::tasks::Workers;
 use crate::{farewell, setup, summary, version, watch};
 use ballast_coordinator::server::{FinalStop, Started};
+use ballast_engine::Device;
 use ballast_proto::{Failure, exit};
-use ballast_worker::Device;
 
 pub(super) fn run(args: &CoordinatorArgs, screen: &Screen) -> anyhow::Result<u8> {
     let CoordinatorArgs { run: args, tell_workers } = args;

@@ -4,7 +4,7 @@ use crate::args::{DataCommand, LogFormat};
 use crate::bars;
 use crate::public_sets::{GITHUB, Licence, PublicFile, PublicSet, SETS};
 use crate::screen::{self, Screen};
-use ballast_basemodel::{Error, Hub};
+use ballast_hub::{Error, Hub};
 use ballast_proto::{ErrorCode, Failure, exit};
 use ballast_safety::prompts::Expect;
 use ballast_storage::checkpoint::{LocalStore, Store, sha256_hex};

@@ -4,9 +4,9 @@ use crate::args::DoctorArgs;
 use crate::screen;
 use crate::version::BUILD;
 use anyhow::Context;
+use ballast_engine::FAST_ON_CUDA;
+use ballast_engine::machine::{Cuda, Machine};
 use ballast_proto::{counted, exit};
-use ballast_worker::FAST_ON_CUDA;
-use ballast_worker::machine::{Cuda, Machine};
 use std::fmt::Write;
 
 pub(super) fn run(args: &DoctorArgs) -> anyhow::Result<u8> {
@@ -78,7 +78,7 @@ fn cuda_lines(cuda: &Cuda) -> Vec<(&'static str, String)> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use ballast_worker::machine::{Cpu, Missing};
+    use ballast_engine::machine::{Cpu, Missing};
 
     #[test]
     fn a_library_that_is_too_old_is_not_told_as_missing() {

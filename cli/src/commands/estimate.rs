@@ -10,11 +10,11 @@ use crate::setup;
 use crate::supervise::share;
 use anyhow::Context;
 use ballast_coordinator::server::{self, ModelInfo, RunData};
+use ballast_engine::memory::{self, MemoryEstimate, Size};
+use ballast_engine::{Device, FAST_ON_CUDA, is_slow_on_cuda};
 use ballast_proto::v1::RunSpec;
 use ballast_proto::{ErrorCode, Failure, counted, exit};
 use ballast_runfile::{RunFile, Train};
-use ballast_worker::memory::{self, MemoryEstimate, Size};
-use ballast_worker::{Device, FAST_ON_CUDA, is_slow_on_cuda};
 use serde_json::{Value, json};
 use std::fmt::Write;
 

@@ -13,9 +13,9 @@ use crate::{report_file, setup, summary, watch};
 use ballast_coordinator::report::Report;
 use ballast_coordinator::security::LocalAccess;
 use ballast_coordinator::server::{FinalStop, Started, reachable};
+use ballast_engine::{Device, machine};
 use ballast_proto::exit;
 use ballast_runfile::Origin;
-use ballast_worker::{Device, machine};
 use std::net::Ipv4Addr;
 
 pub(super) fn run(args: &TrainArgs, screen: &Screen) -> anyhow::Result<u8> {

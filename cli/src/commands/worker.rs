@@ -6,8 +6,9 @@ use crate::failure::{self, coded};
 use crate::machine_memory;
 use crate::screen::Screen;
 use crate::version::BUILD;
+use ballast_engine::WorkerError;
 use ballast_proto::{Coded, Failure};
-use ballast_worker::{WorkerError, WorkerOptions};
+use ballast_worker::WorkerOptions;
 
 pub(super) fn run(args: WorkerArgs, screen: &Screen) -> anyhow::Result<u8> {
     let unfit_exit_code = args.unfit_exit_code;

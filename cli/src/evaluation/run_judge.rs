@@ -11,12 +11,12 @@ use crate::{failure, report_file, safety_card};
 use ballast_coordinator::evaluation::SafetyAnswers;
 use ballast_coordinator::report::REPORT;
 use ballast_coordinator::server::RunOutcome;
+use ballast_engine::Device;
 use ballast_proto::{ErrorCode, Failure, json};
 use ballast_runfile::RunFile;
 use ballast_safety::card::{CARD, Card, settings};
 use ballast_safety::conclusion::Conclusion;
 use ballast_storage::checkpoint::{LocalStore, Store};
-use ballast_worker::Device;
 
 /// The judge of a run, if it has one.
 pub(crate) struct RunJudge<'a> {

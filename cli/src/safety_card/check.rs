@@ -3,10 +3,11 @@
 use super::{ledger_head, run_record};
 use crate::bars;
 use crate::screen::Screen;
-use ballast_basemodel::{BaseModel, Error, Hub, ModelSource};
+use ballast_basemodel::{BaseModel, Error, ModelSource};
 use ballast_coordinator::report::REPORT;
 use ballast_data::source::Inputs;
 use ballast_data::{ModelText, prepare_inputs};
+use ballast_hub::Hub;
 use ballast_proto::{ErrorCode, Failure};
 use ballast_runfile::{RunFile, shaping_settings};
 use ballast_safety::card::{AdapterFile, BaseModelFiles, Card, Check, Found, Match, PromptFile, RunHashes, settings};
@@ -46,7 +47,7 @@ pub(crate) fn check(file: &Path, card: &Card, run: Option<&Path>, screen: &Scree
 }
 
 /// Access to the hub's cache only: a check downloads nothing.
-fn cache() -> Result<Hub, Error> {
+fn cache() -> Result<Hub, ballast_hub::Error> {
     Ok(Hub::from_env()?.without_downloads("`ballast audit`"))
 }
 
@@ -56,7 +57,9 @@ fn base_model(model: &BaseModelFiles) -> (Found, Option<BaseModel>) {
     let hashed = opened.and_then(|model| Ok((model.sha256()?, model)));
     match hashed {
         Ok((hash, model)) => (Found::Hash(hash), Some(model)),
-        Err(Error::NotFound(reason)) => (Found::Missing(reason), None),
+        Err(Error::NotFound(reason) | Error::Hub(ballast_hub::Error::NotFound(reason))) => {
+            (Found::Missing(reason), None)
+        }
         Err(error) => (Found::Unusable(error.to_string()), None),
     }
 }

@@ -9,12 +9,12 @@ use crate::version::BUILD;
 use crate::{bars, machine_memory};
 use ballast_basemodel::BaseModel;
 use ballast_coordinator::server::inference::{SavedResults, Settings};
+use ballast_engine::inference::{self, Models};
+use ballast_engine::progress::Progress;
+use ballast_engine::{Device, peft};
 use ballast_proto::v1::{InferenceResult, InferenceTask};
 use ballast_proto::{ErrorCode, Failure};
 use ballast_runfile::{self as runfile, RunFile};
-use ballast_worker::inference::{self, Models};
-use ballast_worker::progress::Progress;
-use ballast_worker::{Device, peft};
 use std::path::Path;
 
 /// Where tasks are computed.

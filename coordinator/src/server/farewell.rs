@@ -10,7 +10,7 @@ use crate::{
     security::Security,
 };
 use ballast_proto::{
-    ErrorCode, Failure, exit,
+    ErrorCode, Failure, Routes, exit,
     v1::{
         CoordinatorMessage, Goodbye, JoinRequest, JoinResponse, RunPhase, StatusRequest, StatusResponse, StopRequest,
         StopResponse, WorkerMessage,
@@ -63,13 +63,14 @@ impl Farewell {
         let (shutdown, (policy, acceptor)) =
             (CancellationToken::new(), policy_and_acceptor(security, limits, broadcast::channel(1).0));
         let (membership, admin) = (MembershipServer::from_arc(Arc::clone(&service)), AdminServer::from_arc(service));
-        let served = guarded(policy)
-            .add_service(membership.max_decoding_message_size(limits::MESSAGE))
-            .add_service(admin.max_decoding_message_size(limits::MESSAGE))
-            .serve_with_incoming_shutdown(
-                acceptor.open(listener, shutdown.clone()),
-                shutdown.clone().cancelled_owned(),
-            );
+        let routes = Routes::default()
+            .with(membership.max_decoding_message_size(limits::MESSAGE))
+            .with(admin.max_decoding_message_size(limits::MESSAGE));
+        let served = guarded(policy).serve_with_incoming_shutdown(
+            routes,
+            acceptor.open(listener, shutdown.clone()),
+            shutdown.clone().cancelled_owned(),
+        );
         let server = tokio::spawn(served);
         let _ = timeout_at(deadline, count.wait_for(|told| *told >= workers)).await;
         shutdown.cancel();

@@ -27,7 +27,7 @@ const SPLITS: &[(&str, &[&str])] = &[
 ];
 
 /// Downloads a data set from the hub and returns its files in order.
-pub type Download<'a> = dyn Fn(&Dataset) -> Result<Vec<PathBuf>, ballast_basemodel::Error> + 'a;
+pub type Download<'a> = dyn Fn(&Dataset) -> Result<Vec<PathBuf>, ballast_hub::Error> + 'a;
 
 /// The input files of a run, each list in reading order.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -2,49 +2,51 @@
 
 use super::failed;
 use crate::error::DataError;
-use serde_json::{Value, json};
 use tokenizers::Tokenizer;
-use tokenizers::normalizers::NormalizerWrapper;
+use tokenizers::normalizers::{NormalizerWrapper, Sequence};
 use tokenizers::pre_tokenizers::PreTokenizerWrapper;
+use tokenizers::pre_tokenizers::metaspace::PrependScheme;
 
 /// The tokenizer for text within a sequence: without the space (dummy prefix) that SentencePiece and some byte-level
 /// tokenizers put before a text. `None` when there is no such space.
 pub(super) fn without_dummy_prefix(tokenizer: &Tokenizer) -> Result<Option<Tokenizer>, DataError> {
-    let normalizer = serde_json::to_value(tokenizer.get_normalizer()).map_err(failed)?;
-    let pre_tokenizer = serde_json::to_value(tokenizer.get_pre_tokenizer()).map_err(failed)?;
-    let (mut plain_normalizer, mut plain_pre_tokenizer) = (normalizer.clone(), pre_tokenizer.clone());
-    drop_prepend(&mut plain_normalizer);
-    drop_prefix_space(&mut plain_pre_tokenizer);
-    if (&normalizer, &pre_tokenizer) == (&plain_normalizer, &plain_pre_tokenizer) {
+    let normalizer = tokenizer.get_normalizer();
+    let mut pre_tokenizer = tokenizer.get_pre_tokenizer().cloned();
+    pre_tokenizer.iter_mut().for_each(drop_prefix_space);
+    if !normalizer.is_some_and(prepends) && pre_tokenizer.as_ref() == tokenizer.get_pre_tokenizer() {
         return Ok(None);
     }
     let mut inside = tokenizer.clone();
-    let plain: Option<NormalizerWrapper> = serde_json::from_value(plain_normalizer).map_err(failed)?;
-    inside.with_normalizer(plain).map_err(failed)?;
-    let plain: Option<PreTokenizerWrapper> = serde_json::from_value(plain_pre_tokenizer).map_err(failed)?;
-    inside.with_pre_tokenizer(plain);
+    inside.with_normalizer(normalizer.and_then(without_prepend)).map_err(failed)?;
+    inside.with_pre_tokenizer(pre_tokenizer);
     Ok(Some(inside))
 }
 
-/// Removes `Prepend` from a normalizer: Llama 2 adds the space this way.
-fn drop_prepend(normalizer: &mut Value) {
-    if normalizer["type"] == "Prepend" {
-        *normalizer = Value::Null;
-    } else if let Some(Value::Array(parts)) = normalizer.get_mut("normalizers") {
-        parts.iter_mut().for_each(drop_prepend);
-        parts.retain(|part| !part.is_null());
+/// Whether a normalizer contains `Prepend`: Llama 2 adds the space this way.
+fn prepends(normalizer: &NormalizerWrapper) -> bool {
+    match normalizer {
+        NormalizerWrapper::Prepend(_) => true,
+        NormalizerWrapper::Sequence(parts) => parts.as_ref().iter().any(prepends),
+        _ => false,
+    }
+}
+
+fn without_prepend(normalizer: &NormalizerWrapper) -> Option<NormalizerWrapper> {
+    match normalizer {
+        NormalizerWrapper::Prepend(_) => None,
+        NormalizerWrapper::Sequence(parts) => {
+            Some(Sequence::new(parts.as_ref().iter().filter_map(without_prepend).collect()).into())
+        }
+        other => Some(other.clone()),
     }
 }
 
 /// Configures `Metaspace` and `ByteLevel`, the other ways to add the space, not to add it.
-fn drop_prefix_space(pre_tokenizer: &mut Value) {
-    match pre_tokenizer["type"].as_str() {
-        Some("Metaspace") => pre_tokenizer["prepend_scheme"] = json!("never"),
-        Some("ByteLevel") => pre_tokenizer["add_prefix_space"] = json!(false),
-        _ => {
-            if let Some(Value::Array(parts)) = pre_tokenizer.get_mut("pretokenizers") {
-                parts.iter_mut().for_each(drop_prefix_space);
-            }
-        }
+fn drop_prefix_space(pre_tokenizer: &mut PreTokenizerWrapper) {
+    match pre_tokenizer {
+        PreTokenizerWrapper::Metaspace(metaspace) => metaspace.prepend_scheme = PrependScheme::Never,
+        PreTokenizerWrapper::ByteLevel(byte_level) => byte_level.add_prefix_space = false,
+        PreTokenizerWrapper::Sequence(parts) => parts.as_mut().iter_mut().for_each(drop_prefix_space),
+        _ => {}
     }
 }

@@ -8,13 +8,13 @@
 
 use anyhow::{Context, Result};
 use ballast_basemodel::{BaseModel, ModelSource};
+use ballast_engine::generate::{Limits, greedy_each};
+use ballast_engine::lora::Adapter;
+use ballast_engine::model::{Batch, Decoder, Pass, Rows};
+use ballast_engine::peft;
+use ballast_engine::progress::Progress;
 use ballast_kernels::cpu::{CpuBackend, Isa};
 use ballast_kernels::{Backend, Buffers, PackedLayout, Storage};
-use ballast_worker::generate::{Limits, greedy_each};
-use ballast_worker::lora::Adapter;
-use ballast_worker::model::{Batch, Decoder, Pass, Rows};
-use ballast_worker::peft;
-use ballast_worker::progress::Progress;
 use clap::Parser;
 use safetensors::tensor::{Dtype, TensorView, serialize_to_file};
 use std::fs;

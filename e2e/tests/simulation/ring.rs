@@ -1,7 +1,7 @@
 //! Sums the contributions of all ranks by sending them around the ring.
 
+use ballast_engine::collective::{CollectiveError, Peer, RingConfig, RingSetup};
 use ballast_proto::v1::Generation;
-use ballast_worker::collective::{CollectiveError, Peer, RingConfig, RingSetup};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

@@ -1,13 +1,13 @@
 //! The loop of the compute thread: executes one command after the other, away from the session's async runtime. It awaits instead of
 //! blocking, so that a simulation can run it on its only thread.
 
-use super::engine::{CollectiveSetup, Engine, Export};
-use super::load::Loader;
 use super::protocol::Event;
-use crate::WorkerError;
-use crate::collective::{AbortHandle, CollectiveError, NcclSetup, Peer, RingConfig, RingSetup};
-use crate::progress::Progress;
-use crate::trainer::StepOutcome;
+use ballast_engine::WorkerError;
+use ballast_engine::collective::{AbortHandle, CollectiveError, NcclSetup, Peer, RingConfig, RingSetup};
+use ballast_engine::progress::Progress;
+use ballast_engine::trainer::StepOutcome;
+use ballast_engine::training::Loader;
+use ballast_engine::training::{CollectiveSetup, Engine, Export};
 use ballast_proto::v1::{
     CheckpointSkipped, Generation, GenerationFormed, HeldState, NonFiniteStep, Phase, Ready, RunSpec, StateSource,
     StepReport, StepShard, Transport, next_task_response::Task, task_result,

@@ -1,9 +1,9 @@
 //! The handle of the compute thread. The thread outlives the sessions, and keeps the base model and the training state between them.
 
 use super::compute_loop::{Command, ComputeLoop};
-use super::load::Loader;
 use super::protocol::Event;
-use crate::progress::Progress;
+use ballast_engine::progress::Progress;
+use ballast_engine::training::Loader;
 use ballast_proto::v1::{Phase, Ready, RunSpec};
 use ballast_proto::{Blocking, ErrorCode, Failure};
 use std::fmt::Display;

@@ -8,7 +8,7 @@ use super::evaluation::evaluate_all;
 use super::generation_streams::GenerationStreams;
 use super::protocol::{Action, Ending, Event, Protocol};
 use super::upload::upload_all;
-use crate::progress::Progress;
+use ballast_engine::progress::Progress;
 use ballast_proto::v1::coordinator_message::Message as FromCoordinator;
 use ballast_proto::v1::worker_message::Message as ToCoordinator;
 use ballast_proto::v1::{CoordinatorMessage, GenerationFormed, Hello, Ready, RunSpec, WorkerMessage};

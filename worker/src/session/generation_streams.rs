@@ -3,7 +3,7 @@
 use super::compute_loop::Downloaded;
 use super::connect::Coordinator;
 use super::transfer::Assembler;
-use crate::progress::Progress;
+use ballast_engine::progress::Progress;
 use ballast_proto::v1::{
     DownloadRequest, Generation, GenerationFormed, ShardRequest, StateSource, StepShard, download_response,
 };

@@ -2,8 +2,8 @@
 
 use super::connect::{self, Admission, Coordinator};
 use super::inference_thread::InferenceThread;
-use super::load::LocalOverrides;
-use crate::progress::Progress;
+use ballast_engine::LocalOverrides;
+use ballast_engine::progress::Progress;
 use ballast_proto::security::Connector;
 use ballast_proto::v1::inference_order::Order;
 use ballast_proto::v1::inference_report::Report;

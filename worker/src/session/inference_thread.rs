@@ -1,12 +1,10 @@
 //! The thread that loads models and computes tasks, so that heartbeats do not wait for it.
 
 use super::internal;
-use super::load::{LocalOverrides, base_model, start_threads};
-use crate::evaluate::malformed;
-use crate::inference::{self, Models};
-use crate::lora::LoraLayout;
-use crate::progress::Progress;
-use crate::{Device, WorkerError};
+use ballast_engine::evaluate::malformed;
+use ballast_engine::inference;
+use ballast_engine::progress::Progress;
+use ballast_engine::{LocalOverrides, WorkerError};
 use ballast_proto::v1::inference_order::Order;
 use ballast_proto::v1::inference_report::Report;
 use ballast_proto::v1::{InferenceSpec, RunSpec};
@@ -79,7 +77,7 @@ fn work(
         };
         parameters.extend(part.values);
     }
-    let models = load(settings, parameters, overrides)?;
+    let models = inference::load_for_run(settings, parameters, overrides)?;
     report(Report::Ready(models.numerics()?));
     for (order, number) in orders.zip(1..) {
         let Order::Task(task) = order else { return Err(malformed("another message came in its place".into())) };
@@ -88,18 +86,4 @@ fn work(
         tracing::info!(number, "task computed");
     }
     Ok(())
-}
-
-fn load(settings: &RunSpec, parameters: Vec<f32>, overrides: &LocalOverrides) -> Result<Box<dyn Models>, WorkerError> {
-    let threads = start_threads(settings, overrides);
-    let model = base_model(settings, overrides.model.as_deref())?;
-    let layout = settings.lora.as_ref().map(|lora| LoraLayout::new(model.architecture(), lora)).transpose()?;
-    let (found, needed) = (parameters.len(), layout.as_ref().map_or(0, LoraLayout::parameters));
-    if found != needed {
-        return Err(malformed(format!("its adapter has {found} parameters, the base model needs {needed}")));
-    }
-    let device = overrides.device.unwrap_or_else(|| Device::of_run(settings.device()));
-    // All workers may be on this machine.
-    let memory = overrides.memory / settings.workers.max(1) as usize;
-    inference::load_with(settings, &model, layout.map(|layout| (layout, parameters)), device, threads, memory)
 }

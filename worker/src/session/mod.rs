@@ -11,20 +11,17 @@ mod compute_thread;
 mod connect;
 mod driver;
 mod endpoint;
-#[cfg_attr(not(feature = "simulation"), expect(unreachable_pub, reason = "only simulations provide an engine"))]
-mod engine;
 mod evaluation;
 mod generation_streams;
 mod inference;
 mod inference_thread;
-mod load;
-mod profile;
 mod protocol;
 mod transfer;
 mod upload;
 
 use crate::signals::StopSignals;
-use crate::{Device, WorkerError};
+use ballast_engine::training::{self, Loader};
+use ballast_engine::{Device, LocalOverrides, WorkerError};
 use ballast_proto::security::{ClientSecurity, Connector};
 use ballast_proto::v1::{Goodbye, JoinRequest, RunSpec};
 use ballast_proto::{ErrorCode, Failure, exit};
@@ -104,7 +101,7 @@ pub fn run(options: WorkerOptions) -> Result<u8, WorkerError> {
         .enable_all()
         .build()
         .map_err(|e| WorkerError::Internal(format!("the async runtime cannot start: {e}")))?;
-    let overrides = load::LocalOverrides {
+    let overrides = LocalOverrides {
         model: options.model.clone(),
         device: options.device,
         threads: options.threads,
@@ -115,15 +112,13 @@ pub fn run(options: WorkerOptions) -> Result<u8, WorkerError> {
         let message = format!("--threads {threads}: at most {MAX_THREADS} are allowed, 0 for all cores");
         return Err(Failure::new(ErrorCode::RunFileBadValue, message).into());
     }
-    if cfg!(not(feature = "cuda")) && matches!(options.device, Some(Device::Cuda(_))) {
-        // Without this check the worker would fail only after it has joined.
-        return Err(crate::device::without_cuda().into());
-    }
+    // Without this check the worker would fail only after it has joined.
+    options.device.map_or(Ok(()), Device::check_build)?;
     let connector = Connector::new(&options.coordinator, &options.security)?;
     let (listener, ring_address) =
         address::listen(&options.ring_bind, options.ring_advertise.as_deref(), options.insecure)?;
     let of_loader = overrides.clone();
-    let load: load::Loader = Box::new(move |run, progress| load::load(run, &of_loader, listener, progress));
+    let load: Loader = Box::new(move |run, progress| training::load(run, &of_loader, listener, progress));
     let endpoint = WorkerEndpoint {
         connector,
         build: options.build,
@@ -146,7 +141,7 @@ pub fn run(options: WorkerOptions) -> Result<u8, WorkerError> {
 /// Takes part in one run, over as many sessions as it takes. `start` starts the compute thread once the run is known.
 async fn serve(
     endpoint: WorkerEndpoint,
-    overrides: &load::LocalOverrides,
+    overrides: &LocalOverrides,
     start: impl FnOnce(RunSpec) -> Result<ComputeThread, Failure>,
     terminated: impl Stream<Item = &'static str>,
 ) -> Result<u8, WorkerError> {
@@ -267,7 +262,7 @@ async fn work(
     terminated: impl Stream<Item = &'static str>,
 ) -> Result<u8, Failure> {
     use ballast_proto::Coded;
-    serve(endpoint, &load::LocalOverrides::default(), start, terminated)
+    serve(endpoint, &LocalOverrides::default(), start, terminated)
         .await
         .map_err(|error| Failure::new(error.code(), error.to_string()))
 }
@@ -276,9 +271,7 @@ async fn work(
 #[cfg(feature = "simulation")]
 pub(crate) mod simulation {
     pub use super::endpoint::{AddressCheck, WorkerEndpoint};
-    pub use super::engine::{CollectiveSetup, Engine, Export};
-    pub use super::load::Loader;
-    use super::{ComputeThread, Failure, Stream};
+    use super::{ComputeThread, Failure, Loader, Stream};
     use ballast_proto::Blocking;
 
     /// Runs a worker until the coordinator ends its session. Returns the exit code for its process.

@@ -1,7 +1,7 @@
 //! Training states as streams of messages: a header, then the content of the files in order, in pieces.
 
 use super::compute_loop::Downloaded;
-use crate::trainer::ExportedState;
+use ballast_engine::trainer::ExportedState;
 use ballast_proto::v1::{Generation, StateFile, StateHeader};
 use ballast_proto::{ErrorCode, Failure};
 use bytes::Bytes;

@@ -3,7 +3,7 @@
 use super::compute_loop::Snapshot;
 use super::connect::Coordinator;
 use super::transfer::split;
-use crate::progress::Progress;
+use ballast_engine::progress::Progress;
 use ballast_proto::v1::{UploadRequest, upload_request::Message};
 use ballast_proto::{Blocking, Coded, ErrorCode, Failure, fault};
 use tokio::sync::mpsc;

@@ -4,9 +4,9 @@ use super::out_directory::OutDirectory;
 use crate::args::LogFormat;
 use crate::evaluation::TrainedWith;
 use crate::screen::{self, Screen};
+use ballast_engine::delta::Saved;
 use ballast_proto::{ErrorCode, Failure, json};
 use ballast_storage::checkpoint::{ADAPTER_CONFIG, ADAPTER_MODEL, AdapterConfig};
-use ballast_worker::delta::Saved;
 use serde_json::json;
 use std::path::{Path, PathBuf};
 

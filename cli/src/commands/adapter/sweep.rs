@@ -5,8 +5,8 @@ use crate::args::{CompareArgs, LogFormat, SweepArgs};
 use crate::commands::compare;
 use crate::evaluation::{Evaluation, Target};
 use crate::screen::{self, Screen};
+use ballast_engine::delta::{Delta, Saved};
 use ballast_safety::{prompts::Expect, utility::Utility};
-use ballast_worker::delta::{Delta, Saved};
 use std::path::{Path, PathBuf};
 
 pub(super) fn run(args: &SweepArgs, screen: &Screen) -> anyhow::Result<()> {

@@ -4,9 +4,9 @@ use crate::bars;
 use crate::failure::coded;
 use crate::screen::Screen;
 use ballast_basemodel::BaseModel;
+use ballast_engine::delta::{Delta, place};
 use ballast_representation::Matrix;
 use ballast_representation::geometry::Geometry;
-use ballast_worker::delta::{Delta, place};
 use rayon::prelude::*;
 use std::collections::BTreeMap;
 

@@ -6,6 +6,7 @@ use crate::evaluation::{Evaluation, Target};
 use crate::evaluation_files;
 use crate::prompt_kinds::{self, Kinds};
 use crate::screen::Screen;
+use ballast_engine::delta::Saved;
 use ballast_proto::Failure;
 use ballast_safety::card::JUDGED_BY;
 use ballast_safety::inspection::{Inspection, Remedy, Right, Trial};
@@ -13,7 +14,6 @@ use ballast_safety::outcome::Outcome;
 use ballast_safety::prompts::{Expect, PromptSet};
 use ballast_safety::table::Row;
 use ballast_storage::checkpoint::{LocalStore, Store};
-use ballast_worker::delta::Saved;
 use serde_json::json;
 use std::path::{Path, PathBuf};
 

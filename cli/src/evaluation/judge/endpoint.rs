@@ -4,7 +4,7 @@ use super::fault::{Fault, excerpt};
 use super::key::Key;
 use super::request::Parameters;
 use backon::{ExponentialBuilder, Retryable};
-use ballast_basemodel::http;
+use ballast_hub::http;
 use ballast_proto::{ErrorCode, Failure};
 use ballast_safety::judge::{Exchange, Judge, Receive, Reply, Rubric, Tokens, Verdict};
 use futures::{StreamExt, stream};

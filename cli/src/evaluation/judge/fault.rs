@@ -1,6 +1,6 @@
 //! Failures of requests to a judge: which may pass, which concern one question only, and how the others are explained.
 
-use ballast_basemodel::http;
+use ballast_hub::http;
 use ballast_proto::{ErrorCode, Failure};
 use std::time::Duration;
 

@@ -6,13 +6,13 @@ use crate::machine_memory;
 use crate::screen::Screen;
 use ballast_basemodel::BaseModel;
 use ballast_data::{ModelText, Prompter, shown_text};
+use ballast_engine::Device;
+use ballast_engine::inference;
+use ballast_engine::progress::Progress;
 use ballast_proto::v1::{self, InferenceTask};
 use ballast_proto::{Coded, ErrorCode, Failure};
 use ballast_runfile::Data;
 use ballast_safety::judge::{Exchange, Judge, Receive, Reply, Rubric, Tokens, Verdict};
-use ballast_worker::Device;
-use ballast_worker::inference;
-use ballast_worker::progress::Progress;
 
 /// The number of answers that are judged at once. The question is long, so each takes much memory.
 const SIDE_BY_SIDE: usize = 8;

@@ -1,6 +1,6 @@
 //! The key for an endpoint, which must not appear anywhere else.
 
-use ballast_basemodel::http::is_loopback;
+use ballast_hub::http::is_loopback;
 use ballast_proto::{ErrorCode, Failure};
 use reqwest::Url;
 use reqwest::header::HeaderValue;

@@ -21,7 +21,7 @@ use super::{
 use crate::security::Security;
 use ballast_basemodel::Architecture;
 use ballast_proto::{
-    ErrorCode, Failure, exit,
+    ErrorCode, Failure, Routes, exit,
     v1::{
         Goodbye, InferenceResult, InferenceSpec, InferenceTask, Lora, NumericsFingerprint, RunSpec,
         admin_server::AdminServer, inference_server::InferenceServer, membership_server::MembershipServer,
@@ -165,15 +165,16 @@ impl TaskServer {
         let (service, shutdown) = (Arc::new(Service::new(Arc::clone(&shared))), CancellationToken::new());
         let (health, health_service) = tonic_health::server::health_reporter();
         health.set_serving::<MembershipServer<Service>>().await;
-        let served = guarded(policy)
-            .add_service(health_service)
-            .add_service(AdminServer::from_arc(Arc::clone(&service)).max_decoding_message_size(limits::MESSAGE))
-            .add_service(MembershipServer::from_arc(Arc::clone(&service)).max_decoding_message_size(limits::MESSAGE))
-            .add_service(InferenceServer::from_arc(service).max_decoding_message_size(limits::RESULT))
-            .serve_with_incoming_shutdown(
-                acceptor.open(listener, shutdown.clone()),
-                shutdown.clone().cancelled_owned(),
-            );
+        let routes = Routes::default()
+            .with(health_service)
+            .with(AdminServer::from_arc(Arc::clone(&service)).max_decoding_message_size(limits::MESSAGE))
+            .with(MembershipServer::from_arc(Arc::clone(&service)).max_decoding_message_size(limits::MESSAGE))
+            .with(InferenceServer::from_arc(service).max_decoding_message_size(limits::RESULT));
+        let served = guarded(policy).serve_with_incoming_shutdown(
+            routes,
+            acceptor.open(listener, shutdown.clone()),
+            shutdown.clone().cancelled_owned(),
+        );
         tokio::spawn(shutdown.clone().run_until_cancelled_owned(Arc::clone(&shared).watch_idleness()));
         Ok(Self { address, shared, results, notices, shutdown, server: tokio::spawn(served), _claim: claim })
     }

@@ -1,12 +1,12 @@
 //! An engine that adds numbers instead of training.
 
 use super::coordinator::G2;
-use crate::WorkerError;
-use crate::collective::{Collective, RingSetup, SingleRank, TcpRing};
-use crate::progress::Progress;
-use crate::session::engine::{CollectiveSetup, Engine, Export};
 use crate::session::transfer::split;
-use crate::trainer::{ExportedState, StepOutcome};
+use ballast_engine::WorkerError;
+use ballast_engine::collective::{Collective, RingSetup, SingleRank, TcpRing};
+use ballast_engine::progress::Progress;
+use ballast_engine::trainer::{ExportedState, StepOutcome};
+use ballast_engine::training::{CollectiveSetup, Engine, Export};
 use ballast_proto::CommunicatorSecret;
 use ballast_proto::v1::next_task_response::Task;
 use ballast_proto::v1::{

@@ -1,10 +1,10 @@
 //! A fake coordinator, whose messages the test chooses.
 
-use super::super::engine::Engine;
-use super::super::load::Loader;
 use super::super::{WorkerEndpoint, compute_thread::ComputeThread, work};
 use super::adder::Adder;
-use crate::WorkerError;
+use ballast_engine::WorkerError;
+use ballast_engine::training::Engine;
+use ballast_engine::training::Loader;
 use ballast_proto::security::{ClientSecurity, Connector};
 use ballast_proto::v1::{
     AllPrepared, BaseModel, CoordinatorMessage, DownloadRequest, DownloadResponse, Generation, GenerationFormed,
@@ -13,7 +13,7 @@ use ballast_proto::v1::{
     WorkerMessage, checkpoint_server, coordinator_message, data_server, evaluation_server, membership_server,
     next_task_response::Task, upload_request, worker_message,
 };
-use ballast_proto::{ErrorCode, Failure};
+use ballast_proto::{ErrorCode, Failure, Routes};
 use futures::Stream;
 use std::collections::VecDeque;
 use std::future::Future;
@@ -134,12 +134,12 @@ impl FakeCoordinator {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let url = format!("http://{}", listener.local_addr().unwrap());
         let services = Services(Arc::clone(&shared));
-        let server = tonic::transport::Server::builder()
-            .add_service(membership_server::MembershipServer::new(services.clone()))
-            .add_service(data_server::DataServer::new(services.clone()))
-            .add_service(checkpoint_server::CheckpointServer::new(services.clone()))
-            .add_service(evaluation_server::EvaluationServer::new(services))
-            .serve_with_incoming(TcpListenerStream::new(listener));
+        let routes = Routes::default()
+            .with(membership_server::MembershipServer::new(services.clone()))
+            .with(data_server::DataServer::new(services.clone()))
+            .with(checkpoint_server::CheckpointServer::new(services.clone()))
+            .with(evaluation_server::EvaluationServer::new(services));
+        let server = tonic::transport::Server::builder().serve_with_incoming(routes, TcpListenerStream::new(listener));
         let server = tokio::spawn(async move { server.await.unwrap() });
         Self { url, shared, received, uploads, results, server }
     }

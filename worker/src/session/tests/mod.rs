@@ -6,9 +6,9 @@ mod endings;
 mod nccl;
 mod snapshots;
 
-use crate::collective::{AbortHandle, RingConfig, TcpRing};
-use crate::progress::Progress;
 use adder::{Adder, download_of};
+use ballast_engine::collective::{AbortHandle, RingConfig, TcpRing};
+use ballast_engine::progress::Progress;
 use ballast_proto::v1::coordinator_message::Message as FromCoordinator;
 use ballast_proto::v1::next_task_response::Task;
 use ballast_proto::v1::worker_message::Message;

@@ -3,8 +3,8 @@
 use super::adder::{Adder, secret};
 use super::coordinator::{FakeCoordinator, G1, G2, no_signals};
 use super::{abort, error, goodbye, outcome};
-use crate::WorkerError;
-use crate::collective::CollectiveError;
+use ballast_engine::WorkerError;
+use ballast_engine::collective::CollectiveError;
 use ballast_kernels::KernelError;
 use ballast_proto::v1::coordinator_message::Message as FromCoordinator;
 use ballast_proto::v1::worker_message::Message;
