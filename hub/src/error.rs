@@ -5,7 +5,7 @@ use ballast_proto::{Coded, ErrorCode};
 /// Why files cannot be had from the hub. No message contains the token.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// The model or its file does not exist, or a setting for the hub is invalid.
+    /// The model or its file does not exist, or the settings, certificates or cache for the hub are unusable.
     #[error("{0}")]
     NotFound(String),
     /// The data set, subset or split does not exist.

@@ -68,7 +68,7 @@ fn unit(bytes: u64) -> (f64, &'static str, usize) {
 }
 
 /// A number of bytes with its unit.
-pub(crate) struct Size(pub(super) u64);
+pub(crate) struct Size(pub(crate) u64);
 
 impl fmt::Display for Size {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

@@ -31,7 +31,7 @@ pub fn write_adapter(architecture: &Architecture, alpha: f32, layers: &[AdaptedL
         let (inputs, outputs) = (a.len() / rank.max(1), b.len() / rank.max(1));
         // What adds to the rows of a weight must have their order. The rows of A belong to no head.
         let order = names::row_order(&format!("{module}.weight"), outputs, architecture);
-        let b: Vec<f32> = order.into_iter().flat_map(|row| &b[row * rank..][..rank]).copied().collect();
+        let b = order.into_iter().map(|row| &b[row * rank..][..rank]).collect::<Vec<_>>().concat();
         for (factor, shape, values) in [("a", vec![rank, inputs], a), ("b", vec![outputs, rank], &b[..])] {
             tensors.push(Listed { name: format!("{name}.weight.lora_{factor}"), shape, kind: GgufType::F32 });
             data.extend(writer::floats(values));

@@ -44,7 +44,9 @@ pub(super) fn header(metadata: &[(String, Value)], tensors: &[Listed]) -> Vec<u8
 
 /// The data of a tensor in F32.
 pub(super) fn floats(values: &[f32]) -> Vec<u8> {
-    padded(values.iter().flat_map(|value| value.to_le_bytes()).collect())
+    let mut bytes = vec![0; GgufType::F32.bytes(values.len())];
+    GgufType::F32.encode(values, &mut bytes);
+    padded(bytes)
 }
 
 pub(super) fn padded(mut bytes: Vec<u8>) -> Vec<u8> {
