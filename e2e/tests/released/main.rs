@@ -1,13 +1,16 @@
 //! Compatibility with earlier releases: their run files give the same adapters, their run directories can be continued,
-//! and their commands, options, keys and messages still work. `fixtures/released` has a folder for each release.
+//! their evaluations are read, and their commands, options, keys and messages still work.
+//! `fixtures/released` has a folder for each release.
 #![allow(clippy::unwrap_used, clippy::panic, reason = "tests fail by panicking")]
 
 mod commands;
+mod evaluations;
 mod run_file;
 mod runs;
 mod wire;
 
-use ballast_e2e::tiny::fixture;
+use anyhow::Result;
+use ballast_e2e::tiny::{Scene, fixture, play_on};
 use serde::de::DeserializeOwned;
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -18,6 +21,29 @@ fn releases() -> Vec<PathBuf> {
     let releases: Vec<PathBuf> = entries.filter(|path| path.is_dir()).collect();
     assert!(!releases.is_empty());
     releases
+}
+
+/// Runs a test in a copy of a release's folder, whose files name each other by relative paths.
+fn play_in_copy(release: &Path, run_file: &str, test: impl FnOnce(&Scene) -> Result<()>) -> Result<()> {
+    play_on(release.join(run_file), |scene| {
+        copy(release, &scene.path(""))?;
+        test(scene)
+    })
+}
+
+/// Copies a folder with its subfolders.
+fn copy(from: &Path, to: &Path) -> Result<()> {
+    fs::create_dir_all(to)?;
+    for entry in fs::read_dir(from)? {
+        let entry = entry?;
+        let (path, copied) = (entry.path(), to.join(entry.file_name()));
+        if path.is_dir() {
+            copy(&path, &copied)?;
+        } else {
+            fs::copy(&path, &copied)?;
+        }
+    }
+    Ok(())
 }
 
 fn read(path: &Path) -> String {
