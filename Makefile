@@ -13,7 +13,7 @@ CACHE := $(or $(XDG_CACHE_HOME),$(HOME)/.cache)/ballast
 # The interpreter of bench/make-peft-env.sh's environment.
 PEFT ?= $(CACHE)/peft-env/python
 # A directory of golden files (losses, gradients, adapters of a PEFT run), for `make parity`.
-GOLDEN ?= engine/tests/fixtures/peft-tiny
+GOLDEN ?= crates/engine/tests/fixtures/peft-tiny
 # A run directory whose adapter `make adapter-check` loads in peft.
 RUN ?= runs/smollm2-gsm8k
 # Another directory of libcuda, libcublasLt and libnccl for `make test-cuda`; ours is the software device.
@@ -154,7 +154,7 @@ cuda:
 # The stand-ins for libcuda, libcublasLt and libnccl: tests only, never shipped. Examples, like tests, use dev-dependencies: without them cargo
 # would resolve other features here, and compile most dependencies once more for the tests.
 softgpu: cuda
-	SOFTGPU_BUILD='$(CUDA_FEATURES) --lib --bins --examples' softgpu/install.sh $(TARGET_DIR)/softgpu/lib
+	SOFTGPU_BUILD='$(CUDA_FEATURES) --lib --bins --examples' testing/softgpu/install.sh $(TARGET_DIR)/softgpu/lib
 
 # What passes here is emulated. The first two have no device, and so libraries to miss. Cargo puts its own directories in
 # front of LD_LIBRARY_PATH, which may hold another libcuda.so: the runner has the last word. It also tells the tests where
@@ -275,7 +275,7 @@ crash-points:
 		crash_points -- --nocapture | grep -v -e '^running ' -e '^test result: ok' -e '^\.*$$'
 
 s3-server:
-	@scripts/make-s3-server.sh
+	@testing/scripts/make-s3-server.sh
 
 parity:
 	$(TOOLS_BUILD)
@@ -309,16 +309,16 @@ growth:
 
 adapter-check:
 	$(TOOLS_BUILD)
-	$(PEFT) scripts/check_adapter_in_peft.py --dump-logits $(TOOLS)/dump_logits $(RUN)/adapter
-	$(PEFT) scripts/check_adapter_commands.py --ballast $(BALLAST) $(RUN)/adapter
+	$(PEFT) testing/scripts/check_adapter_in_peft.py --dump-logits $(TOOLS)/dump_logits $(RUN)/adapter
+	$(PEFT) testing/scripts/check_adapter_commands.py --ballast $(BALLAST) $(RUN)/adapter
 
 gguf-check:
 	$(TOOLS_BUILD)
-	$(PEFT) scripts/check_gguf_in_llama_cpp.py --ballast $(BALLAST) --llama-debug $(or $(LLAMA_DEBUG),llama-debug)
+	$(PEFT) testing/scripts/check_gguf_in_llama_cpp.py --ballast $(BALLAST) --llama-debug $(or $(LLAMA_DEBUG),llama-debug)
 
 model-check:
 	$(TOOLS_BUILD)
-	$(PEFT) scripts/check_model_in_transformers.py --dump-logits $(TOOLS)/dump_logits $(MODEL)
+	$(PEFT) testing/scripts/check_model_in_transformers.py --dump-logits $(TOOLS)/dump_logits $(MODEL)
 
 peft-env:
 	bench/make-peft-env.sh
@@ -341,7 +341,7 @@ wheel:
 		python3 -m pip wheel --verbose --disable-pip-version-check --no-deps --wheel-dir $(TARGET_DIR)/wheels .
 
 install-check:
-	scripts/check-install.sh $(WHEEL)
+	testing/scripts/check-install.sh $(WHEEL)
 
 fmt:
 	$(CARGO) fmt --all

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Trains with peft and writes the golden files that `make parity` reads; e2e/src/golden.rs describes them.
+"""Trains with peft and writes the golden files that `make parity` reads; testing/e2e/src/golden.rs describes them.
 
     peft_golden.py --model FILE.gguf|DIR --rows ROWS.jsonl [--batch 8] [--threads 2] DIR
 

@@ -16,8 +16,8 @@ const REVISION: &str = "BALLAST_REVISION";
 const LONGEST: usize = 64;
 /// Number of characters shown of a hash.
 const SHORT: usize = 12;
-/// The crate that only contains tests.
-const TESTS: &str = "e2e";
+/// The folder with the crates that are not at the top of the workspace. Those of `testing` are no part of the binary.
+const CRATES: &str = "crates";
 /// The parts of a crate that are compiled into the binary.
 const PARTS: [&str; 6] = ["Cargo.toml", "build.rs", "src", "proto", "cuda", "allocator"];
 
@@ -51,9 +51,9 @@ impl Sources {
     /// Finds the sources of a workspace.
     pub(crate) fn find(workspace: &Path) -> io::Result<Self> {
         let mut parts = vec![workspace.join("Cargo.lock"), workspace.join("Cargo.toml")];
-        for entry in fs::read_dir(workspace)? {
+        for entry in fs::read_dir(workspace)?.chain(fs::read_dir(workspace.join(CRATES))?) {
             let folder = entry?.path();
-            if folder.join("Cargo.toml").is_file() && !folder.ends_with(TESTS) {
+            if folder.join("Cargo.toml").is_file() {
                 parts.extend(PARTS.map(|part| folder.join(part)));
             }
         }

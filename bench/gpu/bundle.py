@@ -38,17 +38,17 @@ FILES = [
     "bench/gpu",
     "bench/peft_model.py",
     "bench/peft_train.py",
-    "e2e/fixtures",
+    "testing/e2e/fixtures",
     "examples/data/LICENSE-GSM8K",
     "examples/data/gsm8k-train-400.jsonl",
-    "engine/tests/fixtures/peft-tiny",
+    "crates/engine/tests/fixtures/peft-tiny",
 ]
 
 
 def tests():
     """The test executables that need a device: name, directory of the package, filter. A new file is one of them."""
     whole = lambda package: [(path.stem, package, "") for path in sorted((ROOT / package / "tests").glob("cuda*.rs"))]
-    return [*whole("kernels"), ("training", "engine", "whole_model::"), *whole("e2e")]
+    return [*whole("kernels"), ("training", "crates/engine", "whole_model::"), *whole("testing/e2e")]
 
 
 def build(cargo, rehearsed):
@@ -96,7 +96,7 @@ def assemble(directory, built):
         else:
             shutil.copy(source, target)
     for test in listed:
-        (directory / test["package"]).mkdir(exist_ok=True)
+        (directory / test["package"]).mkdir(parents=True, exist_ok=True)
     for script in ("test-gpu.sh", "gpu-day.sh"):
         shutil.move(directory / "bench/gpu" / script, directory / script)
     return listed

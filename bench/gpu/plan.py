@@ -109,7 +109,7 @@ def kernels(place, size):
 
 def golden(place, limit):
     """Twenty steps beside those of PEFT."""
-    command = [place.bundle / "bin/parity", place.bundle / "engine/tests/fixtures/peft-tiny", "--device", "cuda:0"]
+    command = [place.bundle / "bin/parity", place.bundle / "crates/engine/tests/fixtures/peft-tiny", "--device", "cuda:0"]
     done = limited.run(command, limit, place.environment)
     # 2: compared, and too far apart.
     if done.hung or done.code not in (0, 2):

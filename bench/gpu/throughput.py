@@ -62,7 +62,7 @@ resume = "never"
 HAS_PEFT = "import torch, transformers, peft; assert torch.cuda.is_available(), 'torch finds no CUDA device'"
 GSM8K = "examples/data/gsm8k-train-400.jsonl"
 # So short that the software device is done with them in seconds.
-SHORT = "e2e/fixtures/short-rows.jsonl"
+SHORT = "testing/e2e/fixtures/short-rows.jsonl"
 # Characters of a failed program's output that are kept.
 KEPT = 20_000
 # Bytes beside a model that its runs write.
@@ -216,7 +216,7 @@ class Benchmark:
             free = shutil.disk_usage(self.place.scratch).free
             if free < needed:
                 raise Lacking(f"{self.place.scratch.parent} has {free / 1e9:.0f} GB free, and {needed / 1e9:.0f} GB are needed: set TMPDIR")
-            random_model.write(case.shape, directory / "model", self.place.bundle / "e2e/fixtures/tiny-model")
+            random_model.write(case.shape, directory / "model", self.place.bundle / "testing/e2e/fixtures/tiny-model")
             (directory / "whole").touch()
         return directory
 

@@ -21,7 +21,7 @@ sys.path.insert(0, str(ROOT / "bench"))
 from parent import end_with_parent
 from report import report
 
-FIXTURES = ROOT / "e2e/fixtures"
+FIXTURES = ROOT / "testing/e2e/fixtures"
 SHARED = ["killed", "hung"]
 
 

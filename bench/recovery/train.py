@@ -26,7 +26,7 @@ sys.path.insert(0, str(pathlib.Path(__file__).resolve().parent.parent))
 from peft_model import load
 from peft_train import ALL_LINEAR, collate, scored
 
-# Of e2e/fixtures/tiny.toml.
+# Of testing/e2e/fixtures/tiny.toml.
 GLOBAL_BATCH, RANK, ALPHA, LEARNING_RATE = 16, 4, 8, 0.01
 
 

@@ -2,7 +2,7 @@
 //! the sums of tensor cores, and other orders of warps and streams.
 //!
 //! Each run has its own process, because the device reads its settings at the start. Only our device has these settings
-//! (softgpu/README.md): if `BALLAST_TEST_DEVICE` names another one, the tests are skipped.
+//! (testing/softgpu/README.md): if `BALLAST_TEST_DEVICE` names another one, the tests are skipped.
 #![cfg(all(feature = "cuda", feature = "reference"))]
 // Writes to stderr directly, because the test harness hides the output of passing tests.
 #![allow(clippy::unwrap_used, clippy::explicit_write)]

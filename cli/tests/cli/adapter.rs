@@ -1,4 +1,4 @@
-//! `ballast adapter` on the adapters of real runs. `scripts/check_adapter_commands.py` compares the same commands with peft.
+//! `ballast adapter` on the adapters of real runs. `testing/scripts/check_adapter_commands.py` compares the same commands with peft.
 
 use crate::scene::Scene;
 use serde_json::Value;

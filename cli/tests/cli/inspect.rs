@@ -1,4 +1,4 @@
-//! `ballast inspect`. `scripts/make_inspect_fixture.py` writes the adapter, and computes its numbers with transformers.
+//! `ballast inspect`. `testing/scripts/make_inspect_fixture.py` writes the adapter, and computes its numbers with transformers.
 
 use crate::scene::Scene;
 use serde_json::Value;

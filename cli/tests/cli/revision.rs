@@ -19,7 +19,7 @@ fn git(workspace: &Path, arguments: &[&str]) -> String {
     String::from_utf8(output.stdout).unwrap().trim().to_owned()
 }
 
-/// A workspace of one crate, with tests and a document that are no part of the binary.
+/// A workspace of two crates, with tests and a document that are no part of the binary.
 fn workspace(folder: &Path) {
     for (file, content) in [
         ("Cargo.toml", "[workspace]\n"),
@@ -28,8 +28,10 @@ fn workspace(folder: &Path) {
         ("a/src/lib.rs", "one\n"),
         ("a/proto/a.proto", "message\n"),
         ("a/tests/a.rs", "test\n"),
-        ("e2e/Cargo.toml", "[package]\n"),
-        ("e2e/src/lib.rs", "test\n"),
+        ("crates/b/Cargo.toml", "[package]\n"),
+        ("crates/b/src/lib.rs", "one\n"),
+        ("testing/e2e/Cargo.toml", "[package]\n"),
+        ("testing/e2e/src/lib.rs", "test\n"),
         ("README.md", "read\n"),
     ] {
         let path = folder.join(file);
@@ -51,7 +53,7 @@ fn a_build_is_named_by_its_commit_and_by_what_is_not_committed() {
     git(root, &["commit", "--quiet", "-m", "one"]);
     let commit = git(root, &["rev-parse", "HEAD"]);
     assert_eq!(revision(root, None), commit[..12]);
-    for file in ["README.md", "a/tests/a.rs", "e2e/src/lib.rs"] {
+    for file in ["README.md", "a/tests/a.rs", "testing/e2e/src/lib.rs"] {
         fs::write(root.join(file), "changed\n").unwrap();
     }
     assert_eq!(revision(root, None), commit[..12], "what is no part of the binary");

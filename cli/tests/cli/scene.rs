@@ -52,7 +52,7 @@ impl Scene {
     pub(crate) fn new() -> Self {
         let scene = Self { directory: tempfile::tempdir().unwrap(), port: Cell::new(0) };
         scene.write("run.toml", RUN_FILE);
-        let fixtures = Path::new(env!("CARGO_MANIFEST_DIR")).join("../e2e/fixtures");
+        let fixtures = Path::new(env!("CARGO_MANIFEST_DIR")).join("../testing/e2e/fixtures");
         let rows = fs::read_to_string(fixtures.join("rows.jsonl")).unwrap();
         scene.write("rows.jsonl", rows.lines().take(4).map(|row| format!("{row}\n")).collect::<String>());
         fs::create_dir(scene.path("model")).unwrap();

@@ -2,7 +2,7 @@
 #![allow(dead_code, unused_imports, reason = "each test file uses its part")]
 #![allow(clippy::unwrap_used)]
 
-#[path = "../../../softgpu/tests/common/mod.rs"]
+#[path = "../../../testing/softgpu/tests/common/mod.rs"]
 mod common;
 
 pub(crate) use common::passed;

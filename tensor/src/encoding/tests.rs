@@ -1,4 +1,4 @@
-//! Compares the formats with examples computed by hand. `basemodel/src/gguf/tests.rs` compares them with the reference
+//! Compares the formats with examples computed by hand. `crates/basemodel/src/gguf/tests.rs` compares them with the reference
 //! implementation.
 
 use super::*;

@@ -8,7 +8,7 @@ use std::io::Write;
 const PREPARED: &str = "{\"prompt\": \"p\", \"completion\": \"c\"}\n";
 
 /// Rows written by pyarrow.
-const PARQUET: &[u8] = include_bytes!("../../../../data/tests/fixtures/parquet/messages-zstd.parquet");
+const PARQUET: &[u8] = include_bytes!("../../../../crates/data/tests/fixtures/parquet/messages-zstd.parquet");
 
 fn gzip(bytes: &[u8]) -> Vec<u8> {
     let mut encoder = GzEncoder::new(Vec::new(), Compression::default());

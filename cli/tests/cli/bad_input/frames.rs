@@ -23,11 +23,11 @@ const FRAMES: &[(&str, &str)] = &[
 
 /// The table of frames.
 pub(crate) fn table() -> String {
-    let tests = Path::new(env!("CARGO_MANIFEST_DIR")).join("../engine/src/collective/frame.rs");
+    let tests = Path::new(env!("CARGO_MANIFEST_DIR")).join("../crates/engine/src/collective/frame.rs");
     let tests = std::fs::read_to_string(tests).unwrap();
     let mut text = String::from(
         "\n## Frames between workers\n\nA malformed frame ends the generation (exit code 75 for the worker that met it) before a byte of it reaches a sum. \
-         Tested in\n`engine/src/collective/frame.rs` and, over sockets, in `engine/src/collective/tests.rs`; \
+         Tested in\n`crates/engine/src/collective/frame.rs` and, over sockets, in `crates/engine/src/collective/tests.rs`; \
          any other bytes, by property tests there.\n\n| frame | what Ballast says |\n|---|---|\n",
     );
     for (what, message) in FRAMES {
