@@ -6,8 +6,7 @@ SHELL := /bin/bash
 
 CARGO ?= cargo
 TARGET_DIR := $(or $(CARGO_TARGET_DIR),target)
-# Benchmarks and comparisons use the profile of the wheel and the images.
-TOOLS := $(TARGET_DIR)/bundle
+TOOLS := $(TARGET_DIR)/release
 BALLAST := $(TOOLS)/ballast
 CACHE := $(or $(XDG_CACHE_HOME),$(HOME)/.cache)/ballast
 # The interpreter of bench/make-peft-env.sh's environment.
@@ -182,7 +181,7 @@ test-cuda: cuda $(if $(SOFTGPU_LIB),,softgpu)
 	$(CUDA_TEST) $(ON_DEVICE) --test cuda_cluster -- $(LEFT_OUT)
 
 # Always with `ballast`: for the tools alone cargo would resolve other features and compile everything twice.
-TOOLS_BUILD := $(CARGO) build --profile bundle --locked -p ballast-cli -p ballast-e2e
+TOOLS_BUILD := $(CARGO) build --release --locked -p ballast-cli -p ballast-e2e
 
 # Real processes, built with the points at which they can be struck.
 CHAOS_BUILD := $(CARGO) build --locked --workspace --features ballast-cli/fault-points
@@ -281,7 +280,7 @@ parity:
 	$(TOOLS_BUILD)
 	$(TOOLS)/parity $(GOLDEN) $(if $(DTYPE),--dtype $(DTYPE))
 
-GEMM_BUILD := $(CARGO) build --quiet --profile bundle --locked -p ballast-kernels --example gemm
+GEMM_BUILD := $(CARGO) build --quiet --release --locked -p ballast-kernels --example gemm
 bench:
 	@$(TOOLS_BUILD)
 	@$(if $(QUICK),,$(GEMM_BUILD))

@@ -19,7 +19,7 @@ const SHORT: usize = 12;
 /// The folder with the crates that are not at the top of the workspace. Those of `testing` are no part of the binary.
 const CRATES: &str = "crates";
 /// The parts of a crate that are compiled into the binary.
-const PARTS: [&str; 6] = ["Cargo.toml", "build.rs", "src", "proto", "cuda", "allocator"];
+const PARTS: [&str; 5] = ["Cargo.toml", "build.rs", "src", "proto", "cuda"];
 
 fn main() {
     println!("cargo::rerun-if-env-changed={REVISION}");
@@ -34,7 +34,6 @@ fn tell() -> Result<(), Box<dyn Error>> {
     let named = env::var_os(REVISION).map(|name| name.to_string_lossy().into_owned()).filter(|name| !name.is_empty());
     let revision = sources.revision(named.as_deref())?;
     println!("cargo::rustc-env=BALLAST_BUILD={} ({revision})", env::var("CARGO_PKG_VERSION")?);
-    println!("cargo::rustc-env=BALLAST_OPT_LEVEL={}", env::var("OPT_LEVEL")?);
     Ok(())
 }
 

@@ -27,7 +27,7 @@ NAME = "ballast-gpu"
 # What travels where a repository would not.
 MOST_BYTES = 60 << 20
 
-PROFILE = "bundle"
+PROFILE = "release"
 PACKAGES = ["ballast-cli", "ballast-e2e", "ballast-engine", "ballast-kernels"]
 FEATURES = "ballast-cli/cuda,ballast-e2e/cuda,ballast-kernels/reference"
 BINARIES = ["ballast", "dump_samples", "parity"]

@@ -35,8 +35,12 @@ mod unstarted;
 mod version;
 mod watch;
 
-use ballast_allocator as _;
 use std::process::ExitCode;
+
+/// Preparing data makes many small allocations and keeps some of them. With the C library's allocator this becomes
+/// slower with the number of rows.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
     failure::explain_panics();

@@ -34,8 +34,8 @@ export_image() {
 # builder NAME: the first stage of deploy/Containerfile, as if it had compiled this build of $BUILDS.
 builder() {
     local root=$STATE/builder-$1
-    mkdir -p "$root/src/target/bundle" "$root/etc/ssl/certs" "$root/libraries"
-    strip -o "$root/src/target/bundle/ballast" "$BUILDS/$1"
+    mkdir -p "$root/src/target/release" "$root/etc/ssl/certs" "$root/libraries"
+    strip -o "$root/src/target/release/ballast" "$BUILDS/$1"
     cp /etc/ssl/certs/ca-certificates.crt "$root/etc/ssl/certs/"
     echo "$root"
 }

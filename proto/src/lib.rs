@@ -12,7 +12,6 @@ mod error;
 pub mod fault;
 mod inference;
 pub mod json;
-mod routes;
 mod secret;
 pub mod security;
 mod sequence;
@@ -22,7 +21,6 @@ pub use blocking::Blocking;
 pub use counted::counted;
 pub use error::{Coded, ErrorCode, Failure, exit};
 pub use inference::{ModelSizes, scored_tokens};
-pub use routes::Routes;
 pub use secret::CommunicatorSecret;
 pub use sequence::common_prefix;
 

@@ -27,9 +27,6 @@ pub(super) fn run(args: &CoordinatorArgs, screen: &Screen) -> anyhow::Result<u8>
     }
     let preparing = Preparing::begin(screen)?;
     screen.note(&format!("run {} in {}", run.run.name, run.run.dir.display()));
-    if let Some(warning) = version::too_slow_for(run.cluster.workers) {
-        screen.note(&warning);
-    }
     // The GPUs of the run are on other machines.
     let judge = RunJudge::check(&run, Device::Cpu, screen)?;
     let planned = setup::plan(setup::start_options(resolved, Workers::Remote, screen)?, screen)?

@@ -292,17 +292,3 @@ fn the_schema_of_a_run_file_is_printed_for_editors() {
     assert_eq!(serde_json::from_str::<Value>(&printed).unwrap(), runfile::schema());
     assert!(printed.ends_with("}\n") && stderr.is_empty(), "{stderr}");
 }
-
-#[test]
-#[cfg(debug_assertions)]
-fn a_coordinator_without_optimization_warns_of_many_workers() {
-    let scene = Scene::new();
-    scene.replace("127.0.0.1:0", "127.0.0.1:7070");
-    // It ends before it listens.
-    scene.remove("model/config.json");
-    for (workers, warns) in [("cluster.workers=256", false), ("cluster.workers=257", true)] {
-        let said = scene.run(&["coordinator", "run.toml", "--set", workers], &[]).stderr;
-        assert!(said.contains("config.json"), "{said}");
-        assert_eq!(said.contains("build with `--profile bundle`"), warns, "{said}");
-    }
-}

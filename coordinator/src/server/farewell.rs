@@ -10,7 +10,7 @@ use crate::{
     security::Security,
 };
 use ballast_proto::{
-    ErrorCode, Failure, Routes, exit,
+    ErrorCode, Failure, exit,
     v1::{
         CoordinatorMessage, Goodbye, JoinRequest, JoinResponse, RunPhase, StatusRequest, StatusResponse, StopRequest,
         StopResponse, WorkerMessage,
@@ -26,6 +26,7 @@ use tokio::{
 };
 use tokio_stream::Empty;
 use tokio_util::sync::CancellationToken;
+use tonic::service::Routes;
 use tonic::{Request, Response, Status, Streaming};
 
 /// Time to send the last responses.
@@ -64,8 +65,8 @@ impl Farewell {
             (CancellationToken::new(), policy_and_acceptor(security, limits, broadcast::channel(1).0));
         let (membership, admin) = (MembershipServer::from_arc(Arc::clone(&service)), AdminServer::from_arc(service));
         let routes = Routes::default()
-            .with(membership.max_decoding_message_size(limits::MESSAGE))
-            .with(admin.max_decoding_message_size(limits::MESSAGE));
+            .add_service(membership.max_decoding_message_size(limits::MESSAGE))
+            .add_service(admin.max_decoding_message_size(limits::MESSAGE));
         let served = guarded(policy).serve_with_incoming_shutdown(
             routes,
             acceptor.open(listener, shutdown.clone()),

@@ -18,17 +18,18 @@ use super::{
     transfer::CheckpointService,
 };
 use crate::security::{ReloadedSecurity, Security};
+use ballast_proto::Blocking;
 use ballast_proto::v1::{
     admin_server::AdminServer, checkpoint_server::CheckpointServer, data_server::DataServer,
     evaluation_server::EvaluationServer, membership_server::MembershipServer,
 };
-use ballast_proto::{Blocking, Routes};
 use ballast_storage::checkpoint::Store;
 use std::path::absolute;
 use std::sync::Arc;
 use tokio::sync::{broadcast, watch};
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
+use tonic::service::Routes;
 use tonic::transport::Server;
 use tower::layer::util::{Identity, Stack};
 
@@ -132,12 +133,12 @@ impl Services {
         let watched = shutdown.clone().run_until_cancelled_owned(watch_certificate(acceptor.security.clone(), events));
         tokio::spawn(watched);
         let routes = Routes::default()
-            .with(health_service)
-            .with(admin.max_decoding_message_size(limits::MESSAGE))
-            .with(membership.max_decoding_message_size(limits::MESSAGE))
-            .with(data.max_decoding_message_size(limits::MESSAGE))
-            .with(checkpoint.max_decoding_message_size(limits::MESSAGE))
-            .with(evaluation.max_decoding_message_size(limits::MESSAGE));
+            .add_service(health_service)
+            .add_service(admin.max_decoding_message_size(limits::MESSAGE))
+            .add_service(membership.max_decoding_message_size(limits::MESSAGE))
+            .add_service(data.max_decoding_message_size(limits::MESSAGE))
+            .add_service(checkpoint.max_decoding_message_size(limits::MESSAGE))
+            .add_service(evaluation.max_decoding_message_size(limits::MESSAGE));
         let served = guarded(policy).serve_with_incoming_shutdown(
             routes,
             acceptor.open(listener, shutdown.clone()),

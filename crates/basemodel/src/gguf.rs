@@ -21,9 +21,9 @@ pub(crate) use original::original;
 pub(crate) use writer::Fields;
 
 use crate::mapped::MappedFile;
+use crate::tensor::Encoding;
 use crate::weights::{StoredTensor, Weights};
 use crate::{Architecture, Error};
-use ballast_tensor::Encoding;
 use reader::Reader;
 use std::collections::{BTreeMap, HashMap};
 use std::ops::Range;

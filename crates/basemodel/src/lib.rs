@@ -20,16 +20,17 @@ mod safetensors;
 mod source;
 mod special_tokens;
 mod stop;
+mod tensor;
 mod tokenizer;
 mod transformers_files;
 mod weights;
 
 pub use architecture::{Activation, Architecture, Projection, QkNorm, RotaryScaling};
-pub use ballast_tensor::{Elements, GgufType, Tensor};
 pub use base_model::{BaseModel, StoredWeights};
 pub use contain::{contain, contains_panic};
 pub use error::Error;
 pub use gguf::{AdaptedLayer, ChangeRow, GgufModel, write_adapter};
 pub use source::ModelSource;
 pub use special_tokens::SpecialTokens;
+pub use tensor::{Elements, GgufType, Tensor};
 pub use transformers_files::TransformersFile;

@@ -3,9 +3,9 @@
 use crate::Error;
 use crate::files;
 use crate::mapped::MappedFile;
+use crate::tensor::Encoding;
 use crate::weights::{StoredTensor, Weights};
 use ::safetensors::{Dtype, SafeTensors};
-use ballast_tensor::Encoding;
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;

@@ -3,7 +3,7 @@
 use crate::Error;
 use crate::Tensor;
 use crate::mapped::MappedFile;
-use ballast_tensor::Encoding;
+use crate::tensor::Encoding;
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::path::{Path, PathBuf};

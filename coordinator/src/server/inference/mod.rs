@@ -21,7 +21,7 @@ use super::{
 use crate::security::Security;
 use ballast_basemodel::Architecture;
 use ballast_proto::{
-    ErrorCode, Failure, Routes, exit,
+    ErrorCode, Failure, exit,
     v1::{
         Goodbye, InferenceResult, InferenceSpec, InferenceTask, Lora, NumericsFingerprint, RunSpec,
         admin_server::AdminServer, inference_server::InferenceServer, membership_server::MembershipServer,
@@ -42,6 +42,7 @@ use tokio::{
     time::timeout,
 };
 use tokio_util::sync::CancellationToken;
+use tonic::service::Routes;
 
 /// Number of results that wait to be saved.
 const RESULTS: usize = 16;
@@ -166,10 +167,10 @@ impl TaskServer {
         let (health, health_service) = tonic_health::server::health_reporter();
         health.set_serving::<MembershipServer<Service>>().await;
         let routes = Routes::default()
-            .with(health_service)
-            .with(AdminServer::from_arc(Arc::clone(&service)).max_decoding_message_size(limits::MESSAGE))
-            .with(MembershipServer::from_arc(Arc::clone(&service)).max_decoding_message_size(limits::MESSAGE))
-            .with(InferenceServer::from_arc(service).max_decoding_message_size(limits::RESULT));
+            .add_service(health_service)
+            .add_service(AdminServer::from_arc(Arc::clone(&service)).max_decoding_message_size(limits::MESSAGE))
+            .add_service(MembershipServer::from_arc(Arc::clone(&service)).max_decoding_message_size(limits::MESSAGE))
+            .add_service(InferenceServer::from_arc(service).max_decoding_message_size(limits::RESULT));
         let served = guarded(policy).serve_with_incoming_shutdown(
             routes,
             acceptor.open(listener, shutdown.clone()),

@@ -3,7 +3,7 @@
 use super::{Activation, Architecture, QkNorm, RotaryScaling};
 use crate::Error;
 use crate::gguf::{Gguf, Metadata};
-use ballast_tensor::Encoding;
+use crate::tensor::Encoding;
 
 /// Properties of a `general.architecture` that its metadata does not contain.
 #[derive(Clone, Copy)]

@@ -5,7 +5,7 @@
 use super::writer::{self, Listed};
 use super::{Value, names};
 use crate::Architecture;
-use ballast_tensor::GgufType;
+use crate::tensor::GgufType;
 
 /// The adapter of one linear layer.
 #[derive(Clone, Copy, Debug)]

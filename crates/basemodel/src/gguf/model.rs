@@ -2,8 +2,8 @@
 
 use super::writer::{self, Listed};
 use super::{Value, hyperparameters, names};
+use crate::tensor::{GgufType, Tensor};
 use crate::{BaseModel, Error};
-use ballast_tensor::{GgufType, Tensor};
 use rayon::prelude::*;
 
 /// Changes a row of a matrix before it is rounded. It gets the Hugging Face name of the tensor and the number of the row there.

@@ -1,7 +1,7 @@
 //! Converts tensor names between llama.cpp and Hugging Face.
 
 use crate::Architecture;
-use ballast_tensor::interleaved_row;
+use crate::tensor::interleaved_row;
 
 /// `(llama.cpp, Hugging Face)` names outside of the layers.
 const GLOBAL: [(&str, &str); 3] =

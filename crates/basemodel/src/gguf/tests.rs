@@ -1,7 +1,7 @@
 //! Compares the block formats with the reference implementation (`tests/fixtures/make_block_format_fixture.py`).
 
 use super::{Gguf, TensorInfo};
-use ballast_tensor::Tensor;
+use crate::tensor::Tensor;
 use std::path::Path;
 
 fn decode(TensorInfo { shape, encoding, range }: &TensorInfo, file: &[u8]) -> Vec<f32> {

@@ -1,7 +1,7 @@
 //! Writes GGUF files, version 3: a header, then the data of each tensor, padded.
 
 use super::{Array, DEFAULT_ALIGNMENT, Value};
-use ballast_tensor::GgufType;
+use crate::tensor::GgufType;
 use std::collections::BTreeMap;
 
 const VERSION: u32 = 3;

@@ -13,7 +13,7 @@ use ballast_proto::v1::{
     WorkerMessage, checkpoint_server, coordinator_message, data_server, evaluation_server, membership_server,
     next_task_response::Task, upload_request, worker_message,
 };
-use ballast_proto::{ErrorCode, Failure, Routes};
+use ballast_proto::{ErrorCode, Failure};
 use futures::Stream;
 use std::collections::VecDeque;
 use std::future::Future;
@@ -22,6 +22,7 @@ use std::time::Duration;
 use tokio::sync::{Notify, mpsc};
 use tokio::task::JoinHandle;
 use tokio_stream::wrappers::{TcpListenerStream, UnboundedReceiverStream};
+use tonic::service::Routes;
 use tonic::{Request, Response, Status, Streaming};
 
 pub(super) const G1: Generation = Generation { epoch: 1, number: 1 };
@@ -135,10 +136,10 @@ impl FakeCoordinator {
         let url = format!("http://{}", listener.local_addr().unwrap());
         let services = Services(Arc::clone(&shared));
         let routes = Routes::default()
-            .with(membership_server::MembershipServer::new(services.clone()))
-            .with(data_server::DataServer::new(services.clone()))
-            .with(checkpoint_server::CheckpointServer::new(services.clone()))
-            .with(evaluation_server::EvaluationServer::new(services));
+            .add_service(membership_server::MembershipServer::new(services.clone()))
+            .add_service(data_server::DataServer::new(services.clone()))
+            .add_service(checkpoint_server::CheckpointServer::new(services.clone()))
+            .add_service(evaluation_server::EvaluationServer::new(services));
         let server = tonic::transport::Server::builder().serve_with_incoming(routes, TcpListenerStream::new(listener));
         let server = tokio::spawn(async move { server.await.unwrap() });
         Self { url, shared, received, uploads, results, server }

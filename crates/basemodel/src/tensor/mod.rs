@@ -1,6 +1,11 @@
-//! A tensor in a memory-mapped file.
+//! Tensors as files store them: in f32, f16, bf16, or a block format of GGUF.
 
-use crate::encoding::{self, Encoding};
+mod encoding;
+mod gguf_type;
+
+pub(crate) use encoding::Encoding;
+pub use gguf_type::GgufType;
+
 use bytes::Bytes;
 use rayon::prelude::*;
 
@@ -32,7 +37,12 @@ const ROWS_AT_ONCE: usize = 64;
 impl Tensor {
     /// `None` if the length of `bytes` does not match the shape.
     #[must_use]
-    pub fn new(bytes: Bytes, encoding: Encoding, shape: &[usize], interleaved_head: Option<usize>) -> Option<Self> {
+    pub(crate) fn new(
+        bytes: Bytes,
+        encoding: Encoding,
+        shape: &[usize],
+        interleaved_head: Option<usize>,
+    ) -> Option<Self> {
         let elements = shape.iter().try_fold(1usize, |n, &d| n.checked_mul(d))?;
         // Interleaving permutes rows, and in a bias every element is a row.
         let columns = if shape.len() == 1 && interleaved_head.is_some() { 1 } else { *shape.last()? };
@@ -90,7 +100,7 @@ impl Tensor {
 /// together with channel `i + head_dim / 2`, llama.cpp channel `2i` with `2i + 1`; so its converter interleaves the two
 /// halves.
 #[must_use]
-pub fn interleaved_row(row: usize, head_dim: usize) -> usize {
+pub(crate) fn interleaved_row(row: usize, head_dim: usize) -> usize {
     let (head, channel) = (row / head_dim, row % head_dim);
     let (half, pair) = (channel / (head_dim / 2), channel % (head_dim / 2));
     head * head_dim + 2 * pair + half

@@ -16,7 +16,7 @@ use half::{bf16, f16};
 /// The storage format of a tensor.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[expect(non_camel_case_types, reason = "users know the formats by these names, and errors show them")]
-pub enum Encoding {
+pub(crate) enum Encoding {
     /// IEEE single precision.
     F32,
     /// IEEE half precision.
@@ -50,7 +50,7 @@ pub enum Encoding {
 impl Encoding {
     /// `(elements, bytes)` of a block; `None` for an unsupported format.
     #[must_use]
-    pub fn block(&self) -> Option<(usize, usize)> {
+    pub(crate) fn block(&self) -> Option<(usize, usize)> {
         match self {
             Self::F32 => Some((1, 4)),
             Self::F16 | Self::Bf16 => Some((1, 2)),
@@ -70,7 +70,7 @@ impl Encoding {
 
     /// Size of this many elements in bytes; `None` if they are not a whole number of blocks, or too many.
     #[must_use]
-    pub fn bytes(&self, elements: usize) -> Option<usize> {
+    pub(crate) fn bytes(&self, elements: usize) -> Option<usize> {
         let (unit, bytes) = self.block()?;
         elements.is_multiple_of(unit).then_some(elements / unit)?.checked_mul(bytes)
     }
