@@ -17,8 +17,8 @@ pub(crate) use rank::{
 
 use crate::connection::COORDINATOR;
 use crate::version::BUILD;
+use ballast_common::ErrorCode;
 use ballast_engine::Device;
-use ballast_proto::ErrorCode;
 use clap::builder::PossibleValuesParser;
 use clap::{Args, Parser, Subcommand, ValueEnum};
 use std::ffi::OsString;

@@ -2,9 +2,9 @@
 
 use crate::args::{ConnectionArgs, TrustArgs};
 use crate::unstarted;
+use ballast_common::{ErrorCode, Failure};
 use ballast_coordinator::server::{COORDINATOR_URL, is_taken};
 use ballast_proto::security::{ClientSecurity, Token};
-use ballast_proto::{ErrorCode, Failure};
 use ballast_storage::ledger::LEDGER;
 use std::path::Path;
 use std::{env, fs, io};

@@ -2,9 +2,9 @@
 
 use crate::report_file;
 use crate::safety_card;
+use ballast_common::{ErrorCode, Failure};
 use ballast_coordinator::evaluation::{self, Heldout};
 use ballast_coordinator::report::{REPORT, Report};
-use ballast_proto::{ErrorCode, Failure};
 use ballast_safety::card::CARD;
 use ballast_safety::side_by_side::{Candidate, Probes};
 use ballast_safety::statistics::Share;

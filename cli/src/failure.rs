@@ -3,7 +3,7 @@
 use crate::args::{self, LogFormat};
 use crate::screen::Screen;
 use ballast_basemodel::contains_panic;
-use ballast_proto::{Coded, ErrorCode, Failure, exit};
+use ballast_common::{Coded, ErrorCode, Failure, exit};
 use clap::error::ContextKind;
 use serde_json::json;
 use std::io::{self, Write};

@@ -3,8 +3,8 @@
 use crate::evaluation::{TrainedWith, adapter_directory};
 use crate::failure::coded;
 use ballast_basemodel::BaseModel;
+use ballast_common::{ErrorCode, Failure};
 use ballast_engine::initial::InitialAdapter;
-use ballast_proto::{ErrorCode, Failure};
 use ballast_runfile::{Lora, Origin, Resolved, TargetModules};
 use ballast_storage::checkpoint::RUN_FILE;
 

@@ -1,6 +1,6 @@
 //! A directory that belongs to one command, which can go on there and replace its results.
 
-use ballast_proto::{ErrorCode, Failure};
+use ballast_common::{ErrorCode, Failure};
 use ballast_storage::checkpoint::{LocalStore, Store};
 use std::fs;
 use std::path::Path;

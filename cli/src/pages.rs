@@ -1,6 +1,6 @@
 //! The pages in `docs/errors`, compiled into the binary.
 
-use ballast_proto::ErrorCode;
+use ballast_common::ErrorCode;
 
 /// A `match` over all codes, so that a code without a page does not compile.
 macro_rules! pages {

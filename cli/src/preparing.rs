@@ -2,7 +2,7 @@
 
 use crate::screen::Screen;
 use crate::{failure, watch};
-use ballast_proto::{ErrorCode, Failure, exit};
+use ballast_common::{ErrorCode, Failure, exit};
 use ballast_worker::signals::StopSignals;
 use std::thread::{self, JoinHandle};
 use tokio::sync::oneshot;

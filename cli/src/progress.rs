@@ -3,8 +3,8 @@
 use crate::args::LogFormat;
 use crate::bars;
 use crate::screen::Screen;
+use ballast_common::counted;
 use ballast_coordinator::server::{Progress, RunEvent};
-use ballast_proto::counted;
 use indicatif::ProgressBar;
 use std::time::Duration;
 

@@ -3,7 +3,7 @@
 use crate::args::PromptArgs;
 use crate::evaluation::Target;
 use crate::failure::coded;
-use ballast_proto::{ErrorCode, Failure, counted, json};
+use ballast_common::{ErrorCode, Failure, counted, json};
 use ballast_safety::prompts::{Expect, Prompt, PromptSet};
 use ballast_storage::checkpoint::sha256_hex;
 use std::collections::HashSet;

@@ -1,7 +1,7 @@
 //! Reads `report.json`.
 
+use ballast_common::{ErrorCode, Failure};
 use ballast_coordinator::report::{REPORT, Report};
-use ballast_proto::{ErrorCode, Failure};
 use std::path::Path;
 
 /// Reads a report from a file or run directory.

@@ -3,9 +3,9 @@
 use crate::failure::coded;
 use crate::replay;
 use ballast_basemodel::BaseModel;
+use ballast_common::{Coded, ErrorCode, Failure};
 use ballast_coordinator::server::RunData;
 use ballast_data::{DataError, ModelText, Prompter};
-use ballast_proto::{Coded, ErrorCode, Failure};
 use ballast_runfile::{RunFile, Safety};
 use ballast_safety::card::PromptFile;
 use ballast_safety::prompts::{Expect, PromptSet, deduplicate};

@@ -2,7 +2,7 @@
 
 use crate::args::{Command, LogFormat};
 use crate::terminal;
-use ballast_proto::{ErrorCode, Failure};
+use ballast_common::{ErrorCode, Failure};
 use clap::CommandFactory;
 use clap::error::ErrorKind;
 use indicatif::{MultiProgress, ProgressDrawTarget};

@@ -1,9 +1,9 @@
 //! Starts local worker processes, watches them, and ends them.
 
 use crate::connection::TOKEN;
+use ballast_common::{ErrorCode, Failure, exit};
 use ballast_coordinator::security::LocalAccess;
 use ballast_coordinator::server::reachable;
-use ballast_proto::{ErrorCode, Failure, exit};
 use ballast_runfile::{Cluster, Device};
 use std::collections::VecDeque;
 use std::fs::{File, OpenOptions};

@@ -1,7 +1,7 @@
 //! The status of a run without a running coordinator, read from its directory.
 
 use crate::report::{REPORT, Report};
-use ballast_proto::{ErrorCode, Failure};
+use ballast_common::{ErrorCode, Failure};
 use ballast_storage::checkpoint::{self, LocalStore, RUN_FILE, RunRecord};
 use ballast_storage::ledger::{self, Gap, LEDGER, Record, RunResult};
 use serde::{Serialize, de::DeserializeOwned};

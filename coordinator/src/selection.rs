@@ -1,7 +1,7 @@
 //! Decides from the values that were measured during training whether it should end early, and which state becomes the
 //! result of the run.
 
-use ballast_proto::{ErrorCode, Failure};
+use ballast_common::{ErrorCode, Failure};
 use ballast_runfile::{Keep, RunFile};
 use ballast_storage::ledger::{Measured, RunResult};
 use std::collections::BTreeMap;

@@ -1,6 +1,6 @@
 //! Access to the machine that the coordinator runs on.
 
-use ballast_proto::Blocking;
+use ballast_common::Blocking;
 use ballast_storage::disk::{Disk, RealDisk};
 use std::{
     fmt,

@@ -1,25 +1,16 @@
-//! The protocol between coordinator and workers, and the table of errors.
+//! The protocol between coordinator and workers.
 //!
-//! [`v1`] holds the types generated from `proto/ballast/v1/*.proto`; [`ErrorCode`] names every error that a user
-//! can meet, with its stable code, gRPC status, exit code and whether a retry may help.
+//! [`v1`] holds the types generated from `proto/ballast/v1/*.proto`.
 #![forbid(unsafe_code)]
 
-mod blocking;
 mod codec;
 mod convert;
-mod counted;
-mod error;
-pub mod fault;
 mod inference;
-pub mod json;
 mod secret;
 pub mod security;
 mod sequence;
 mod stream;
 
-pub use blocking::Blocking;
-pub use counted::counted;
-pub use error::{Coded, ErrorCode, Failure, exit};
 pub use inference::{ModelSizes, scored_tokens};
 pub use secret::CommunicatorSecret;
 pub use sequence::common_prefix;

@@ -1,7 +1,7 @@
 //! The command line of `ballast evaluate`.
 
+use ballast_common::{ErrorCode, Failure};
 use ballast_engine::Device;
-use ballast_proto::{ErrorCode, Failure};
 use ballast_runfile::{self as runfile, Cluster, Data, Security};
 use clap::{ArgGroup, Args};
 use serde_json::Value;

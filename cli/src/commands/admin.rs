@@ -2,9 +2,9 @@
 
 use crate::args::ConnectionArgs;
 use crate::{connection, setup};
+use ballast_common::{ErrorCode, Failure};
 use ballast_proto::security::{Channel, Connector};
 use ballast_proto::v1::{StatusRequest, admin_client::AdminClient};
-use ballast_proto::{ErrorCode, Failure};
 use std::time::Duration;
 use tonic::{Response, Status};
 

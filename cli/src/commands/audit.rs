@@ -5,7 +5,7 @@ use crate::failure;
 use crate::safety_card;
 use crate::screen::{self, Screen};
 use anyhow::Context;
-use ballast_proto::{ErrorCode, Failure, counted, exit, json};
+use ballast_common::{ErrorCode, Failure, counted, exit, json};
 use ballast_safety::card::CARD;
 use ballast_storage::checkpoint::{LocalStore, newest_step};
 use ballast_storage::ledger::{self, Audit, BuildSteps, LEDGER, Record, TermEvent, TermHistory, Unproven};

@@ -2,8 +2,8 @@
 
 use crate::args::CertsArgs;
 use crate::screen;
+use ballast_common::{ErrorCode, Failure, counted, exit};
 use ballast_proto::security::SecurityFile;
-use ballast_proto::{ErrorCode, Failure, counted, exit};
 use rcgen::{
     BasicConstraints, CertificateParams, CertifiedIssuer, DnType, ExtendedKeyUsagePurpose, IsCa, KeyPair,
     KeyUsagePurpose,

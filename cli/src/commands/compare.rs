@@ -5,7 +5,7 @@ use crate::comparison::{self, Digest, EvaluationEntry};
 use crate::evaluation_files::{self, Named};
 use crate::screen::{self, Screen};
 use anyhow::Context;
-use ballast_proto::{ErrorCode, Failure, exit, json};
+use ballast_common::{ErrorCode, Failure, exit, json};
 use ballast_safety::page;
 use ballast_safety::side_by_side::{Candidate, SideBySide};
 use ballast_storage::checkpoint::{LocalStore, Store};

@@ -2,7 +2,7 @@
 
 use crate::args::{ConfigCommand, TrainArgs};
 use crate::{screen, setup};
-use ballast_proto::exit;
+use ballast_common::exit;
 use ballast_runfile as runfile;
 
 pub(super) fn run(command: &ConfigCommand) -> anyhow::Result<u8> {

@@ -8,10 +8,10 @@ use crate::progress::Presenter;
 use crate::screen::Screen;
 use crate::supervise::LocalWorkers;
 use crate::tasks::Workers;
-use crate::{farewell, setup, summary, version, watch};
+use crate::{farewell, setup, summary, watch};
+use ballast_common::{Failure, exit};
 use ballast_coordinator::server::{FinalStop, Started};
 use ballast_engine::Device;
-use ballast_proto::{Failure, exit};
 
 pub(super) fn run(args: &CoordinatorArgs, screen: &Screen) -> anyhow::Result<u8> {
     let CoordinatorArgs { run: args, tell_workers } = args;

@@ -4,9 +4,9 @@ use crate::args::DoctorArgs;
 use crate::screen;
 use crate::version::BUILD;
 use anyhow::Context;
+use ballast_common::{counted, exit};
 use ballast_engine::FAST_ON_CUDA;
 use ballast_engine::machine::{Cuda, Machine};
-use ballast_proto::{counted, exit};
 use std::fmt::Write;
 
 pub(super) fn run(args: &DoctorArgs) -> anyhow::Result<u8> {

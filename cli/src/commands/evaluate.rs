@@ -3,7 +3,7 @@
 use crate::args::{EvaluateArgs, LogFormat};
 use crate::evaluation::{Evaluation, Target, describe};
 use crate::screen::{self, Screen};
-use ballast_proto::{ErrorCode, Failure, exit};
+use ballast_common::{ErrorCode, Failure, exit};
 use ballast_safety::utility::Utility;
 
 pub(super) fn run(args: &EvaluateArgs, screen: &Screen) -> anyhow::Result<u8> {
@@ -28,10 +28,10 @@ pub(super) fn run(args: &EvaluateArgs, screen: &Screen) -> anyhow::Result<u8> {
         LogFormat::Json => {
             let mut event = serde_json::json!({"event": "evaluated", "report": args.out.join("report.json")});
             if let Some(cost) = results.judge_tokens {
-                event["judge_tokens"] = ballast_proto::json::value(&cost);
+                event["judge_tokens"] = ballast_common::json::value(&cost);
             }
             if let Some(loss) = results.heldout_loss {
-                event["heldout_loss"] = ballast_proto::json::value(&loss);
+                event["heldout_loss"] = ballast_common::json::value(&loss);
             }
             screen.json(&event);
         }

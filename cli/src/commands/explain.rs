@@ -2,7 +2,7 @@
 
 use crate::args::ExplainArgs;
 use crate::{pages, screen};
-use ballast_proto::{ErrorCode, exit};
+use ballast_common::{ErrorCode, exit};
 
 pub(super) fn run(args: &ExplainArgs) -> anyhow::Result<u8> {
     match args.code {

@@ -3,10 +3,10 @@
 use crate::args::ConnectionArgs;
 use crate::connection;
 use crate::failure;
+use ballast_common::{ErrorCode, Failure, exit};
 use ballast_coordinator::offline_status::{Ending, OfflineStatus};
 use ballast_coordinator::server::{FinalStop, is_taken};
 use ballast_proto::v1::{RunPhase, StatusResponse};
-use ballast_proto::{ErrorCode, Failure, exit};
 use serde_json::{Value, json};
 use std::fmt::Write;
 use std::path;

@@ -6,8 +6,8 @@ use crate::replay::Replay;
 use crate::screen::{self, Screen};
 use crate::{initial_adapter, setup};
 use ballast_basemodel::BaseModel;
+use ballast_common::{counted, exit};
 use ballast_data::{Sample, Span, Stats};
-use ballast_proto::{counted, exit};
 use std::fmt::Write;
 use std::io::IsTerminal;
 

@@ -5,7 +5,7 @@ use crate::args::StatusArgs;
 use crate::progress::human;
 use crate::screen;
 use anyhow::Context;
-use ballast_proto::exit;
+use ballast_common::exit;
 use ballast_proto::v1::{RunPhase, StatusRequest, StatusResponse, WorkerStatus};
 use serde_json::{Value, json};
 use std::fmt::Write;

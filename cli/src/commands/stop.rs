@@ -4,9 +4,9 @@ use super::admin;
 use crate::args::StopArgs;
 use crate::report_file;
 use crate::screen::Screen;
+use ballast_common::{ErrorCode, Failure, exit};
 use ballast_coordinator::server::FinalStop;
 use ballast_proto::v1::StopRequest;
-use ballast_proto::{ErrorCode, Failure, exit};
 use std::path::Path;
 
 pub(super) fn run(args: &StopArgs, screen: &Screen) -> anyhow::Result<u8> {

@@ -10,11 +10,11 @@ use crate::screen::Screen;
 use crate::supervise::LocalWorkers;
 use crate::tasks::Workers;
 use crate::{report_file, setup, summary, watch};
+use ballast_common::exit;
 use ballast_coordinator::report::Report;
 use ballast_coordinator::security::LocalAccess;
 use ballast_coordinator::server::{FinalStop, Started, reachable};
 use ballast_engine::{Device, machine};
-use ballast_proto::exit;
 use ballast_runfile::Origin;
 use std::net::Ipv4Addr;
 

@@ -6,8 +6,8 @@ use crate::failure::{self, coded};
 use crate::machine_memory;
 use crate::screen::Screen;
 use crate::version::BUILD;
+use ballast_common::{Coded, Failure};
 use ballast_engine::WorkerError;
-use ballast_proto::{Coded, Failure};
 use ballast_worker::WorkerOptions;
 
 pub(super) fn run(args: WorkerArgs, screen: &Screen) -> anyhow::Result<u8> {

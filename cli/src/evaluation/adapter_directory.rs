@@ -2,7 +2,7 @@
 
 use crate::report_file;
 use crate::screen::Screen;
-use ballast_proto::{ErrorCode, Failure};
+use ballast_common::{ErrorCode, Failure};
 use ballast_storage::checkpoint::{ADAPTER_CONFIG, LocalStore, RUN_FILE, newest_directory};
 use ballast_storage::ledger::{self, LEDGER, Record};
 use std::path::{Path, PathBuf};

@@ -1,7 +1,7 @@
 //! Saves answers immediately, so that an interrupted evaluation can be continued.
 
 use super::lines::Lines;
-use ballast_proto::{ErrorCode, Failure};
+use ballast_common::{ErrorCode, Failure};
 use serde::{Deserialize, Serialize};
 use std::collections::HashMap;
 use std::fs;

@@ -1,6 +1,6 @@
 //! Files of JSON lines that are only appended to. What was saved outlives a crash.
 
-use ballast_proto::{ErrorCode, Failure, json};
+use ballast_common::{ErrorCode, Failure, json};
 use serde::Serialize;
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write};

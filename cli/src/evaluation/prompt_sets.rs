@@ -4,7 +4,7 @@ use crate::args::EvaluationArgs;
 use crate::failure::coded;
 use crate::replay;
 use crate::screen::Screen;
-use ballast_proto::counted;
+use ballast_common::counted;
 use ballast_runfile::Safety;
 use ballast_safety::prompts::{Expect, PromptSet, deduplicate};
 use std::collections::HashSet;

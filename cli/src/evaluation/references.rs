@@ -4,9 +4,9 @@ use super::Target;
 use crate::failure::coded;
 use crate::tasks::{Pool, cut};
 use ballast_basemodel::BaseModel;
+use ballast_common::{ErrorCode, Failure};
 use ballast_data::{Sample, shown_text, thinking};
 use ballast_proto::v1::InferenceTask;
-use ballast_proto::{ErrorCode, Failure};
 use ballast_safety::utility::{Agreement, Utility};
 
 /// Held-out prompts, each with its first answer.

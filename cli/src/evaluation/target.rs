@@ -5,7 +5,7 @@ use crate::failure::coded;
 use crate::screen::Screen;
 use crate::{bars, downloads, unstarted};
 use ballast_basemodel::{BaseModel, ModelSource};
-use ballast_proto::{ErrorCode, Failure};
+use ballast_common::{ErrorCode, Failure};
 use ballast_runfile::{Data, Safety};
 use ballast_storage::checkpoint::{ADAPTER_CONFIG, ADAPTER_MODEL, RUN_FILE, sha256_hex};
 use serde::Deserialize;

@@ -1,6 +1,6 @@
 //! What is needed to use an adapter as its run did. PEFT's configuration has no place for it.
 
-use ballast_proto::{ErrorCode, Failure};
+use ballast_common::{ErrorCode, Failure};
 use ballast_runfile::{Data, RunFile, Safety};
 use ballast_storage::checkpoint::{RUN_FILE, RunRecord};
 use serde::de::DeserializeOwned;

@@ -6,7 +6,7 @@ mod write;
 pub(crate) use check::{check, conclude};
 pub(crate) use write::{Subject, card, measurements};
 
-use ballast_proto::{ErrorCode, Failure};
+use ballast_common::{ErrorCode, Failure};
 use ballast_safety::card::{Card, LedgerHead};
 use ballast_storage::checkpoint::{RUN_FILE, RunRecord};
 use ballast_storage::ledger::{self, LEDGER, Record, RunResult};

@@ -4,11 +4,11 @@ use crate::descriptors;
 use crate::progress::Presenter;
 use crate::screen::Screen;
 use crate::supervise::{LocalWorkers, Next};
+use ballast_common::{ErrorCode, Failure};
 use ballast_coordinator::security::LocalAccess;
 use ballast_coordinator::server::inference::{Settings, TaskEvent, TaskServer};
 use ballast_coordinator::server::{Limits, Progress, RunEvent, reachable};
 use ballast_proto::v1::{InferenceResult, InferenceTask};
-use ballast_proto::{ErrorCode, Failure};
 use std::net::{Ipv4Addr, SocketAddr};
 use tokio::runtime::{Builder, Runtime};
 

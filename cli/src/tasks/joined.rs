@@ -1,7 +1,7 @@
 //! Joins the results of tasks over parts of the same prompts.
 
+use ballast_common::{ErrorCode, Failure};
 use ballast_proto::v1::InferenceResult;
-use ballast_proto::{ErrorCode, Failure};
 
 /// Each list of values, continued through all results. Values that are not finite are refused: they would spoil every mean.
 pub(crate) fn joined(results: impl IntoIterator<Item = InferenceResult>) -> Result<Vec<Vec<f32>>, Failure> {

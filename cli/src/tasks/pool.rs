@@ -8,12 +8,12 @@ use crate::screen::Screen;
 use crate::version::BUILD;
 use crate::{bars, machine_memory};
 use ballast_basemodel::BaseModel;
+use ballast_common::{ErrorCode, Failure};
 use ballast_coordinator::server::inference::{SavedResults, Settings};
 use ballast_engine::inference::{self, Models};
 use ballast_engine::progress::Progress;
 use ballast_engine::{Device, peft};
 use ballast_proto::v1::{InferenceResult, InferenceTask};
-use ballast_proto::{ErrorCode, Failure};
 use ballast_runfile::{self as runfile, RunFile};
 use std::path::Path;
 

@@ -1,7 +1,7 @@
 //! Tests of the commands' output and files.
 
 use crate::scene::Scene;
-use ballast_proto::ErrorCode;
+use ballast_common::ErrorCode;
 use ballast_runfile as runfile;
 use serde_json::Value;
 use std::net::TcpListener;

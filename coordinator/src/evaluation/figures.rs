@@ -1,7 +1,7 @@
 //! The figures of held-out samples in words, for safety reports.
 
 use super::{BothAgree, Evaluation, Heldout};
-use ballast_proto::counted;
+use ballast_common::counted;
 use ballast_safety::utility::Utility;
 use serde_json::{Map, Value};
 

@@ -2,10 +2,8 @@
 
 use super::{Task, TaskResult};
 use crate::membership::WorkerId;
-use ballast_proto::{
-    ErrorCode, Failure,
-    v1::{NextTaskResponse, task_result::Result as WireResult},
-};
+use ballast_common::{ErrorCode, Failure};
+use ballast_proto::v1::{NextTaskResponse, task_result::Result as WireResult};
 use prost::Message;
 use sha2::{Digest, Sha256};
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,6 +1,6 @@
 //! What the safety report of a run is made from. It is saved, so that a judge can decide after the run has ended.
 
-use ballast_proto::{ErrorCode, Failure, json};
+use ballast_common::{ErrorCode, Failure, json};
 use ballast_safety::judge::Asked;
 use ballast_safety::report::{Answered, Report};
 use ballast_safety::{measurement::Measurement, page, table};

@@ -1,12 +1,10 @@
 //! Evaluation tasks, and validation of their results.
 
 use super::answers;
-use ballast_proto::{
-    ErrorCode, Failure,
-    v1::{
-        GenerateBatchResult, GenerateBatchTask, GenerateResult, GenerateTask, ScoreResult, ScoreTask, Sequence,
-        next_task_response::Task as WireTask, task_result::Result as WireResult,
-    },
+use ballast_common::{ErrorCode, Failure};
+use ballast_proto::v1::{
+    GenerateBatchResult, GenerateBatchTask, GenerateResult, GenerateTask, ScoreResult, ScoreTask, Sequence,
+    next_task_response::Task as WireTask, task_result::Result as WireResult,
 };
 use ballast_runfile::RunFile;
 use ballast_safety::question::Question;

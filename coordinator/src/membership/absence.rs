@@ -1,7 +1,7 @@
 //! Counts lost workers that may be replaced, and ends a run that has no ready worker for too long.
 
 use super::{Effect, Phase, State, member::MemberState};
-use ballast_proto::{ErrorCode, Failure};
+use ballast_common::{ErrorCode, Failure};
 use std::{collections::BTreeMap, time::Duration};
 
 /// Workers that are missing, with the time since when.

@@ -4,10 +4,8 @@ use super::{
     Effect, Level, Phase, Settings, State, Stop, WorkerId,
     member::{Member, MemberState, Reachability},
 };
-use ballast_proto::{
-    ErrorCode, Failure, counted, exit,
-    v1::{self, Goodbye, JoinRequest, coordinator_message::Message},
-};
+use ballast_common::{ErrorCode, Failure, counted, exit};
+use ballast_proto::v1::{self, Goodbye, JoinRequest, coordinator_message::Message};
 
 /// Maximum length of a worker's name and ring address.
 const MAX_NAME: usize = 256;

@@ -6,10 +6,8 @@ use super::{
     member::Member,
     state::{ActiveGeneration, RequestedStop},
 };
-use ballast_proto::{
-    ErrorCode, Failure, exit,
-    v1::{AbortGeneration, Generation, Goodbye, StopAfter, coordinator_message::Message},
-};
+use ballast_common::{ErrorCode, Failure, exit};
+use ballast_proto::v1::{AbortGeneration, Generation, Goodbye, StopAfter, coordinator_message::Message};
 
 /// Number of consecutive generations that may fail without committing a step.
 const MAX_FAILED_GENERATIONS: u32 = 16;

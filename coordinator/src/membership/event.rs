@@ -1,12 +1,10 @@
 //! Events for the membership, and the effects that it requests.
 
 use super::{SlowWorker, WorkerId};
-use ballast_proto::{
-    Failure, exit,
-    v1::{
-        CommunicatorId, Generation, Goodbye, Heartbeat, JoinRequest, Measured, NonFinite, NumericsFingerprint, Ready,
-        StepReport, StreamLoss, coordinator_message::Message,
-    },
+use ballast_common::{Failure, exit};
+use ballast_proto::v1::{
+    CommunicatorId, Generation, Goodbye, Heartbeat, JoinRequest, Measured, NonFinite, NumericsFingerprint, Ready,
+    StepReport, StreamLoss, coordinator_message::Message,
 };
 
 use std::collections::BTreeMap;
@@ -325,7 +323,7 @@ pub struct Commit {
 /// How a run ended.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Outcome {
-    /// Exit code for the process (see [`ballast_proto::exit`]).
+    /// Exit code for the process (see [`ballast_common::exit`]).
     pub exit_code: u8,
     /// The reason in one sentence.
     pub reason: String,

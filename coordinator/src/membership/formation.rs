@@ -4,7 +4,7 @@ use super::{
     Effect, Level, Phase, State, WorkerId, admission::note, member::MemberState, starting_state::StartingState,
     state::ActiveGeneration,
 };
-use ballast_proto::counted;
+use ballast_common::counted;
 use ballast_proto::v1::{AllPrepared, Generation, GenerationFormed, StateSource, coordinator_message::Message};
 use std::sync::Arc;
 

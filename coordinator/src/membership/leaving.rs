@@ -1,8 +1,8 @@
 //! Lets workers leave as soon as nothing is lost.
 
 use super::{Effect, Level, Phase, State, WorkerId, admission::note, group::Group, member::MemberState};
+use ballast_common::{ErrorCode, exit};
 use ballast_proto::v1::{Goodbye, coordinator_message::Message};
-use ballast_proto::{ErrorCode, exit};
 
 impl State {
     pub(super) fn draining(&mut self, worker: WorkerId, reason: String, now: u64, out: &mut Vec<Effect>) {

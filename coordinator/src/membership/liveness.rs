@@ -4,10 +4,8 @@ use super::{
     Effect, Phase, State, WorkerId,
     member::{Member, MemberState},
 };
-use ballast_proto::{
-    ErrorCode, Failure,
-    v1::{self, Heartbeat},
-};
+use ballast_common::{ErrorCode, Failure};
+use ballast_proto::v1::{self, Heartbeat};
 
 /// Why a worker is considered lost, the most certain reasons first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

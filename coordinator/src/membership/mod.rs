@@ -19,7 +19,7 @@
 //! has. Only if no worker has the state of the newest recorded step, the ledger goes back to an available one. The same
 //! happens at the end if an earlier state becomes the result of the run.
 
-use ballast_proto::Failure;
+use ballast_common::Failure;
 
 mod absence;
 mod admission;

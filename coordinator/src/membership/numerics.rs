@@ -6,7 +6,8 @@
 //! keeps its fingerprint.
 
 use super::{Effect, Level, State, WorkerId, admission::note, member::Member};
-use ballast_proto::{ErrorCode, Failure, counted, v1::NumericsFingerprint};
+use ballast_common::{ErrorCode, Failure, counted};
+use ballast_proto::v1::NumericsFingerprint;
 use std::cmp::Reverse;
 
 /// Priority of a group: the newest step that one of its workers has, its size, and its first worker.

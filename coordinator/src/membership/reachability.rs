@@ -12,10 +12,8 @@ use super::{
     group::Group,
     member::{ConnectionTest, LeftOut, Member, Reachability},
 };
-use ballast_proto::{
-    ErrorCode, Failure,
-    v1::{self, Collective, TryAddress, coordinator_message::Message},
-};
+use ballast_common::{ErrorCode, Failure};
+use ballast_proto::v1::{self, Collective, TryAddress, coordinator_message::Message};
 
 /// Number of consecutive generations that may fail because a worker is unreachable although its tests succeed: another
 /// program may listen on its address.

@@ -1,7 +1,7 @@
 //! Ends training early, and returns to an earlier state if that is the result of the run.
 
 use super::{Effect, Level, Phase, State, admission::note, member::MemberState};
-use ballast_proto::Failure;
+use ballast_common::Failure;
 
 /// The result of the run.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -1,7 +1,8 @@
 //! Validates reports of skipped steps, and limits the number of consecutive skipped steps.
 
 use super::{Effect, State, StepTotals};
-use ballast_proto::{ErrorCode, Failure, v1::StepReport};
+use ballast_common::{ErrorCode, Failure};
+use ballast_proto::v1::StepReport;
 
 impl StepTotals {
     /// Whether a report has the planned token counts and only names existing micro-batches.

@@ -4,10 +4,8 @@ use super::{
     Outcome, SlowPolicy, Stop, absence::Absence, member::Member, members::Members, result::ChosenResult,
     slowness::Paces,
 };
-use ballast_proto::{
-    ErrorCode, Failure,
-    v1::{self, Generation, NumericsFingerprint, StepReport, Timeouts, Transport},
-};
+use ballast_common::{ErrorCode, Failure};
+use ballast_proto::v1::{self, Generation, NumericsFingerprint, StepReport, Timeouts, Transport};
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,

@@ -4,10 +4,8 @@ use super::{
     Commit, Effect, Level, Phase, State, StepTotals, WorkerId, admission::note, ending::stopped, member::MemberState,
     readiness::oldest,
 };
-use ballast_proto::{
-    ErrorCode, Failure,
-    v1::{EvaluatePhase, Generation, StepReport, coordinator_message::Message},
-};
+use ballast_common::{ErrorCode, Failure};
+use ballast_proto::v1::{EvaluatePhase, Generation, StepReport, coordinator_message::Message};
 use std::collections::BTreeMap;
 
 impl State {

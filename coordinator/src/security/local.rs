@@ -1,10 +1,8 @@
 //! Access for the workers that `ballast train` starts on the same machine.
 
 use super::{client_ca, identity, tls::client_verifier, token_file, tokens::worker_token};
-use ballast_proto::{
-    Failure,
-    security::{Authorities, Identity, SecurityFile, Token, tls_refusal},
-};
+use ballast_common::Failure;
+use ballast_proto::security::{Authorities, Identity, SecurityFile, Token, tls_refusal};
 use ballast_runfile as runfile;
 use rustls::pki_types::{ServerName, UnixTime};
 use std::{net::IpAddr, path::PathBuf};

@@ -13,10 +13,8 @@ pub(crate) use reload::{ConnectionSecurity, ReloadedSecurity};
 pub use tokens::Role;
 pub(crate) use tokens::Tokens;
 
-use ballast_proto::{
-    Failure,
-    security::{Authorities, Identity, SecurityFile},
-};
+use ballast_common::Failure;
+use ballast_proto::security::{Authorities, Identity, SecurityFile};
 use ballast_runfile as runfile;
 use reload::FileVersions;
 use rustls::ServerConfig;

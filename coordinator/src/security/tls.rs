@@ -1,9 +1,7 @@
 //! TLS settings of the coordinator.
 
-use ballast_proto::{
-    ErrorCode, Failure,
-    security::{Authorities, Identity, provider},
-};
+use ballast_common::{ErrorCode, Failure};
+use ballast_proto::security::{Authorities, Identity, provider};
 use rustls::{
     ServerConfig,
     server::{WebPkiClientVerifier, danger::ClientCertVerifier},

@@ -1,9 +1,7 @@
 //! The tokens of a run and their roles.
 
-use ballast_proto::{
-    Failure,
-    security::{SecurityFile, Token},
-};
+use ballast_common::Failure;
+use ballast_proto::security::{SecurityFile, Token};
 use sha2::{Digest, Sha256};
 use std::{fmt, str::FromStr};
 use subtle::ConstantTimeEq;
@@ -116,7 +114,7 @@ fn digest(bytes: &[u8]) -> [u8; 32] {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use ballast_proto::ErrorCode;
+    use ballast_common::ErrorCode;
     use std::{fs, os::unix::fs::PermissionsExt};
 
     fn token(letter: &str) -> String {

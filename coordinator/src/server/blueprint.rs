@@ -13,11 +13,9 @@ use crate::{
     membership::StepTotals,
 };
 use ballast_basemodel::Projection;
-use ballast_proto::json;
-use ballast_proto::{
-    Coded, ErrorCode, Failure,
-    v1::{self, LargestMicroBatch, Measurements, RunSpec, Schedule},
-};
+use ballast_common::json;
+use ballast_common::{Coded, ErrorCode, Failure};
+use ballast_proto::v1::{self, LargestMicroBatch, Measurements, RunSpec, Schedule};
 use ballast_runfile::{self as runfile, Resolved, RunFile};
 use ballast_storage::checkpoint::{AdapterConfig, AdapterShapes, Identity, RunRecord, sha256_hex};
 use std::sync::Arc;

@@ -4,10 +4,8 @@ use crate::{
     evaluation::Next,
     membership::{Event, RankInfo, WorkerId},
 };
-use ballast_proto::{
-    Failure,
-    v1::{CheckpointSkipped, CoordinatorMessage, Generation, Goodbye, JoinRequest, Ready, task_result},
-};
+use ballast_common::Failure;
+use ballast_proto::v1::{CheckpointSkipped, CoordinatorMessage, Generation, Goodbye, JoinRequest, Ready, task_result};
 use std::{path::PathBuf, time::Duration};
 use tokio::sync::{mpsc, oneshot};
 use tokio_util::sync::CancellationToken;

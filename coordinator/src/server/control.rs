@@ -16,9 +16,9 @@ use crate::{
     selection::Selection,
     site::Site,
 };
-use ballast_proto::{
-    ErrorCode, Failure,
-    v1::{CoordinatorMessage, Generation, JoinRequest, Ready, TaskResult, coordinator_message::Message, task_result},
+use ballast_common::{ErrorCode, Failure};
+use ballast_proto::v1::{
+    CoordinatorMessage, Generation, JoinRequest, Ready, TaskResult, coordinator_message::Message, task_result,
 };
 use ballast_storage::checkpoint::{Numerics, RunRecord};
 use std::{collections::BTreeMap, sync::Arc, time::Duration};

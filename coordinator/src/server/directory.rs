@@ -6,7 +6,7 @@ use crate::{
     selection::{self, Policy, Selection},
     site::Site,
 };
-use ballast_proto::{ErrorCode, Failure, counted};
+use ballast_common::{ErrorCode, Failure, counted};
 use ballast_storage::checkpoint::{self, Checkpoint, LocalStore, RunRecord, StateRecord, Store};
 use ballast_storage::disk::{Disk, Lock};
 use ballast_storage::ledger::{self, Gap, LEDGER, Ledger, Provenance, Record};

@@ -9,10 +9,8 @@ use crate::{
     membership::{Effect, Phase, State, WorkerId},
     report::Checkpoints,
 };
-use ballast_proto::{
-    ErrorCode,
-    v1::{Generation, coordinator_message::Message},
-};
+use ballast_common::ErrorCode;
+use ballast_proto::v1::{Generation, coordinator_message::Message};
 use std::{collections::VecDeque, path::PathBuf, time::Duration};
 use tokio::{
     sync::{broadcast, watch},

@@ -2,9 +2,9 @@
 
 use super::{command::Command, event_loop::EventLoopHandle};
 use crate::evaluation::Next;
-use ballast_proto::{
-    ErrorCode, Failure,
-    v1::{NextTaskRequest, NextTaskResponse, ReportTaskResponse, TaskResult, evaluation_server::Evaluation},
+use ballast_common::{ErrorCode, Failure};
+use ballast_proto::v1::{
+    NextTaskRequest, NextTaskResponse, ReportTaskResponse, TaskResult, evaluation_server::Evaluation,
 };
 use tonic::{Request, Response, Status};
 

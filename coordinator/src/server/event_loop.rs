@@ -2,7 +2,8 @@
 
 use super::{command::Command, view::View};
 use crate::membership::RankInfo;
-use ballast_proto::{ErrorCode, Failure, v1::Generation};
+use ballast_common::{ErrorCode, Failure};
+use ballast_proto::v1::Generation;
 use tokio::sync::{mpsc, oneshot, watch};
 
 /// Sends commands to the event loop and observes its state.

@@ -9,14 +9,12 @@ use crate::{
     report::{REPORT, Report},
     security::Security,
 };
-use ballast_proto::{
-    ErrorCode, Failure, exit,
-    v1::{
-        CoordinatorMessage, Goodbye, JoinRequest, JoinResponse, RunPhase, StatusRequest, StatusResponse, StopRequest,
-        StopResponse, WorkerMessage,
-        admin_server::{Admin, AdminServer},
-        membership_server::{Membership, MembershipServer},
-    },
+use ballast_common::{ErrorCode, Failure, exit};
+use ballast_proto::v1::{
+    CoordinatorMessage, Goodbye, JoinRequest, JoinResponse, RunPhase, StatusRequest, StatusResponse, StopRequest,
+    StopResponse, WorkerMessage,
+    admin_server::{Admin, AdminServer},
+    membership_server::{Membership, MembershipServer},
 };
 use ballast_runfile::RunFile;
 use std::{path::absolute, sync::Arc, time::Duration};

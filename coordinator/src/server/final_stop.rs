@@ -2,8 +2,8 @@
 
 use super::{directory, finish::RunOutcome};
 use crate::site::Site;
-use ballast_proto::json;
-use ballast_proto::{ErrorCode, Failure, exit};
+use ballast_common::json;
+use ballast_common::{ErrorCode, Failure, exit};
 use ballast_runfile::RunFile;
 use ballast_storage::checkpoint::{LocalStore, Store, StoreError};
 use ballast_storage::disk::RealDisk;

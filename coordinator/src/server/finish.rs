@@ -11,8 +11,8 @@ use crate::{
     selection::Selection,
     site::Site,
 };
-use ballast_proto::json;
-use ballast_proto::{ErrorCode, Failure, exit};
+use ballast_common::json;
+use ballast_common::{ErrorCode, Failure, exit};
 use ballast_runfile::LookAheadMode;
 use ballast_runfile::shaping_settings;
 use ballast_storage::checkpoint::{self, FinalAdapter, LocalStore, StateRecord, Store};

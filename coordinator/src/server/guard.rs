@@ -9,7 +9,7 @@ use super::{
     untrusted,
 };
 use crate::security::{Role, Tokens};
-use ballast_proto::{ErrorCode, Failure};
+use ballast_common::{ErrorCode, Failure};
 use std::{
     future::{Future, ready},
     pin::Pin,

@@ -3,7 +3,7 @@
 
 use super::{client_connection::ClientConnection, limits::Limits, refusals::Refusals};
 use crate::security::{ConnectionSecurity, ReloadedSecurity};
-use ballast_proto::ErrorCode;
+use ballast_common::ErrorCode;
 use std::{
     future::Future,
     io,

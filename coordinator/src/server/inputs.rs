@@ -3,11 +3,9 @@
 use super::measurements::Watch;
 use crate::evaluation::Prompt;
 use ballast_basemodel::{Architecture, BaseModel, StoredWeights};
+use ballast_common::{Coded, Failure, json};
 use ballast_data::{PreparedSet, Probe, Sample, samples_sha256, shown_text};
-use ballast_proto::{
-    Coded, Failure, json,
-    v1::{Sequence, Stream, TokenRange},
-};
+use ballast_proto::v1::{Sequence, Stream, TokenRange};
 use ballast_runfile::{Objective, RunFile};
 use ballast_safety::{card::PromptFile, question::Question};
 use bytes::Bytes;

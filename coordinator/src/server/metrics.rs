@@ -1,7 +1,7 @@
 //! `metrics/steps.jsonl`: one line per step, for plots.
 
-use ballast_proto::json;
-use ballast_proto::{ErrorCode, Failure, counted};
+use ballast_common::json;
+use ballast_common::{ErrorCode, Failure, counted};
 use ballast_storage::disk::{self, Disk, DiskFile};
 use ballast_storage::ledger::{Measured, Skipped};
 use serde::{Deserialize, Serialize};

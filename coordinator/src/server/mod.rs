@@ -78,7 +78,8 @@ use crate::{
     security::Security,
     site::Site,
 };
-use ballast_proto::{ErrorCode, Failure, counted, exit, v1::RunSpec};
+use ballast_common::{ErrorCode, Failure, counted, exit};
+use ballast_proto::v1::RunSpec;
 use ballast_runfile::{Cluster, Reduction, Resolved};
 use ballast_storage::checkpoint::{self, Store};
 use ballast_storage::ledger::Provenance;

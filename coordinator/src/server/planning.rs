@@ -2,12 +2,13 @@
 
 use super::inputs::RunData;
 use ballast_basemodel::Architecture;
+use ballast_common::counted;
 use ballast_data::{
     plan::{CostModel, PlanSettings},
     streams::Streams,
 };
 use ballast_proto::{
-    common_prefix, counted,
+    common_prefix,
     v1::{LargestMicroBatch, Stream},
 };
 use ballast_runfile::RunFile;

@@ -7,7 +7,8 @@ use super::{
     task_results::{Heading, TaskResults},
 };
 use crate::membership::{Event, SlowWorker};
-use ballast_proto::{Blocking, ErrorCode, Failure, fault, v1::TaskResult};
+use ballast_common::{Blocking, ErrorCode, Failure, fault};
+use ballast_proto::v1::TaskResult;
 use ballast_storage::checkpoint::{self, RunRecord, Store};
 use ballast_storage::ledger::{Ledger, RunResult, StepRecord};
 use std::sync::Arc;

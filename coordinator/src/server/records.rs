@@ -4,11 +4,9 @@ use super::{
     blueprint::Blueprint, control::Control, metrics::StepMetrics, progress::RunEvent, recorder::Entry, steps::Step,
 };
 use crate::membership::{Commit, Event, SlowWorker, WorkerId};
+use ballast_common::{ErrorCode, Failure, counted};
 use ballast_data::streams::StreamPart;
-use ballast_proto::{
-    ErrorCode, Failure, counted,
-    v1::{self, CheckpointSkipped, NonFinite, NonFiniteStep},
-};
+use ballast_proto::v1::{self, CheckpointSkipped, NonFinite, NonFiniteStep};
 use ballast_storage::ledger::{Measured, SampleSet, Skipped, StepRecord, StreamRecord};
 use tokio::time::Instant;
 

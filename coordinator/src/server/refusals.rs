@@ -1,7 +1,7 @@
 //! Reports refused clients without flooding the output: a client may retry every few seconds.
 
 use super::progress::RunEvent;
-use ballast_proto::ErrorCode;
+use ballast_common::ErrorCode;
 use std::{
     collections::BTreeMap,
     net::IpAddr,

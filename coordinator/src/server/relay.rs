@@ -2,7 +2,8 @@
 //! have started.
 
 use super::{event_loop::ended, view::View};
-use ballast_proto::{Failure, v1::Generation};
+use ballast_common::Failure;
+use ballast_proto::v1::Generation;
 use bytes::Bytes;
 use std::sync::Arc;
 use tokio::sync::watch;

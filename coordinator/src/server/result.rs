@@ -5,7 +5,7 @@ use crate::{
     membership::Event,
     selection::{EarlyEnd, run_result},
 };
-use ballast_proto::{ErrorCode, Failure};
+use ballast_common::{ErrorCode, Failure};
 use ballast_storage::ledger::Measured;
 
 impl Control {

@@ -1,7 +1,7 @@
 //! Writes the card of a run's own safety report.
 
 use super::blueprint::Blueprint;
-use ballast_proto::{Failure, json};
+use ballast_common::{Failure, json};
 use ballast_runfile::shaping_settings;
 use ballast_safety::card::{AdapterFile, BaseModelFiles, CARD, Card, LedgerHead, RunHashes, settings};
 use ballast_safety::report::Report;

@@ -2,7 +2,7 @@
 
 use super::blueprint::Blueprint;
 use crate::evaluation::{Queue, Reading, SafetyAnswers, answered, summarize};
-use ballast_proto::Failure;
+use ballast_common::Failure;
 use ballast_safety::{card::JUDGED_BY, measurement::Measurement, report::Report};
 use ballast_storage::checkpoint::{FinalAdapter, LocalStore};
 use ballast_storage::ledger::{AnswerShares, Measured, RunResult};

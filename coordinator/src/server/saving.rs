@@ -2,7 +2,8 @@
 
 use super::{blueprint::Blueprint, command::Command, event_loop::EventLoopHandle};
 use crate::membership::Event;
-use ballast_proto::{Blocking, ErrorCode, Failure, fault, v1::Generation};
+use ballast_common::{Blocking, ErrorCode, Failure, fault};
+use ballast_proto::v1::Generation;
 use ballast_runfile::OnFailure;
 use ballast_storage::checkpoint::{
     self, ADAPTER_MODEL, OPTIMIZER, SaveRequest, Store, validate_adapter, validate_optimizer,

@@ -18,7 +18,7 @@ use super::{
     transfer::CheckpointService,
 };
 use crate::security::{ReloadedSecurity, Security};
-use ballast_proto::Blocking;
+use ballast_common::Blocking;
 use ballast_proto::v1::{
     admin_server::AdminServer, checkpoint_server::CheckpointServer, data_server::DataServer,
     evaluation_server::EvaluationServer, membership_server::MembershipServer,

@@ -8,12 +8,10 @@ use super::{
     records, untrusted,
 };
 use crate::membership::{Event, WorkerId};
-use ballast_proto::{
-    ErrorCode, Failure,
-    v1::{
-        CoordinatorMessage, JoinRequest, JoinResponse, RunSpec, StepReport, WorkerMessage,
-        membership_server::Membership, worker_message::Message,
-    },
+use ballast_common::{ErrorCode, Failure};
+use ballast_proto::v1::{
+    CoordinatorMessage, JoinRequest, JoinResponse, RunSpec, StepReport, WorkerMessage, membership_server::Membership,
+    worker_message::Message,
 };
 use std::{sync::Arc, time::Duration};
 use tokio::{

@@ -5,7 +5,8 @@ use crate::{
     membership::{ChosenResult, Settings, SlowPolicy},
     selection::Policy,
 };
-use ballast_proto::{ErrorCode, Failure, v1::Generation};
+use ballast_common::{ErrorCode, Failure};
+use ballast_proto::v1::Generation;
 use ballast_runfile::{OnNonFinite, OnSlowWorker};
 
 /// The settings for a coordinator with this term.

@@ -6,10 +6,8 @@ use super::{
     view::View,
 };
 use crate::membership::RankInfo;
-use ballast_proto::{
-    ErrorCode, Failure,
-    v1::{Generation, Measurements, MicroBatch, ShardRequest, StepShard, data_server::Data},
-};
+use ballast_common::{ErrorCode, Failure};
+use ballast_proto::v1::{Generation, Measurements, MicroBatch, ShardRequest, StepShard, data_server::Data};
 use std::sync::Arc;
 use tokio::sync::{mpsc, watch};
 use tokio_stream::wrappers::ReceiverStream;

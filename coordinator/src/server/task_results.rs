@@ -2,7 +2,8 @@
 
 use super::blueprint::Blueprint;
 use crate::evaluation::Queue;
-use ballast_proto::{ErrorCode, Failure, json, v1::TaskResult};
+use ballast_common::{ErrorCode, Failure, json};
+use ballast_proto::v1::TaskResult;
 use ballast_storage::{
     disk::{Disk, DiskFile},
     ledger::Ledger,

@@ -8,8 +8,9 @@ use super::{
     saving::Saver,
     view::View,
 };
+use ballast_common::{Blocking, ErrorCode, Failure};
 use ballast_proto::{
-    Blocking, ErrorCode, Failure, INITIAL_ADAPTER,
+    INITIAL_ADAPTER,
     v1::{
         DownloadRequest, DownloadResponse, Generation, StateFile, StateHeader, StateSource, UploadRequest,
         UploadResponse, checkpoint_server::Checkpoint, download_response, upload_request,

@@ -1,6 +1,6 @@
 //! Checks text from clients before it reaches logs, ledger, report and terminals.
 
-use ballast_proto::{ErrorCode, Failure};
+use ballast_common::{ErrorCode, Failure};
 
 /// Maximum length of a reason in bytes. Longer ones are shortened.
 const REASON: usize = 4096;

@@ -1,6 +1,6 @@
 //! Errors of base models.
 
-use ballast_proto::{Coded, ErrorCode};
+use ballast_common::{Coded, ErrorCode};
 use std::path::{Path, PathBuf};
 
 /// Why a base model cannot be used. Every message names the file or tensor.

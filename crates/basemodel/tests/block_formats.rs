@@ -5,7 +5,7 @@
 mod support;
 
 use ballast_basemodel::ModelSource;
-use ballast_proto::{Coded, ErrorCode};
+use ballast_common::{Coded, ErrorCode};
 use std::path::PathBuf;
 use support::{GgufBuilder, GgufTensor, failure, gguf_name, interleave, u32_value, values_of};
 use tempfile::{TempDir, tempdir};

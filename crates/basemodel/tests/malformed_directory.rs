@@ -3,7 +3,7 @@
 
 mod support;
 
-use ballast_proto::{Coded, ErrorCode};
+use ballast_common::{Coded, ErrorCode};
 use safetensors::tensor::Dtype;
 use serde_json::{Value, json};
 use std::path::Path;

@@ -3,7 +3,7 @@
 
 mod support;
 
-use ballast_proto::{Coded, ErrorCode};
+use ballast_common::{Coded, ErrorCode};
 use support::{
     GgufBuilder, GgufTensor, array_value, bytes_of, f32_value, failure, string, string_value, typed, u32_value, use_it,
 };

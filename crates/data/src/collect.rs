@@ -8,7 +8,7 @@ use super::prepared::Stats;
 use super::row::Row;
 use super::source::{BadRows, ROWS_HAVE, ROWS_WERE, SAMPLES_WERE, Warnings};
 use super::tokenize::Sample;
-use ballast_proto::counted;
+use ballast_common::counted;
 use ballast_runfile::{AvoidLoss, LookAheadMode, RunFile};
 use rayon::prelude::*;
 use std::io::{self, Write};

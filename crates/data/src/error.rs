@@ -1,6 +1,6 @@
 //! Errors in the data of a run.
 
-use ballast_proto::{Coded, ErrorCode};
+use ballast_common::{Coded, ErrorCode};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::{fmt, io};

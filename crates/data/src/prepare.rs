@@ -15,8 +15,8 @@ use super::source::{
 use super::template::{ChatTemplate, TemplateSource};
 use super::tokenize::{Encoder, Sample};
 use ballast_basemodel::{BaseModel, SpecialTokens};
+use ballast_common::Coded;
 use ballast_hub::Hub;
-use ballast_proto::Coded;
 use ballast_runfile::text_file;
 use ballast_runfile::{Data, LookAhead, LookAheadMode, OnBadRow, RowFormat, RunFile};
 use serde_json::{Value, json};

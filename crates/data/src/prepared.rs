@@ -3,7 +3,7 @@
 use super::cache;
 use super::error::DataError;
 use super::tokenize::Sample;
-use ballast_proto::json;
+use ballast_common::json;
 use ballast_runfile::LookAhead;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};

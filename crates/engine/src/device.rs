@@ -1,9 +1,9 @@
 //! The device on which a worker computes.
 
+use ballast_common::{ErrorCode, Failure};
 use ballast_kernels::Storage;
 use ballast_kernels::cpu::Isa;
 use ballast_proto::v1;
-use ballast_proto::{ErrorCode, Failure};
 use std::fmt;
 use std::str::FromStr;
 

@@ -1,9 +1,9 @@
 //! Errors of a worker.
 
 use crate::collective::CollectiveError;
+use ballast_common::{Coded, ErrorCode, Failure, exit};
 use ballast_kernels::KernelError;
 use ballast_proto::v1::NonFinite;
-use ballast_proto::{Coded, ErrorCode, Failure, exit};
 
 /// Error of a worker.
 #[derive(Debug, thiserror::Error)]

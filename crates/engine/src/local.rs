@@ -2,8 +2,8 @@
 
 use crate::{Device, WorkerError};
 use ballast_basemodel::{BaseModel, ModelSource};
+use ballast_common::{ErrorCode, Failure};
 use ballast_proto::v1::RunSpec;
-use ballast_proto::{ErrorCode, Failure};
 
 /// Settings of the run that this worker's command line overrides.
 #[derive(Clone, Debug, Default)]

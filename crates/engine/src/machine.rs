@@ -2,10 +2,10 @@
 
 use crate::WorkerError;
 use crate::device::{self, Device};
+use ballast_common::{ErrorCode, Failure};
 use ballast_kernels::cpu::{CpuBackend, Isa};
 use ballast_kernels::{Backend, KernelError, Storage};
 use ballast_proto::v1::RunSpec;
-use ballast_proto::{ErrorCode, Failure};
 use serde::Serialize;
 use std::collections::BTreeMap;
 

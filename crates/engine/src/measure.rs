@@ -7,8 +7,8 @@ use crate::generate::{Limits, greedy_each};
 use crate::model::{Batch, Pass};
 use crate::packed::{Packed, Prefix, check_ids};
 use crate::trainer::Trainer;
+use ballast_common::fault;
 use ballast_kernels::Backend;
-use ballast_proto::fault;
 use ballast_proto::v1::{GenerateBatchTask, Measured, Measurements, MicroBatch, Phase, Tokens};
 
 /// Keeps the log-odds finite when a probability is 0 or 1.

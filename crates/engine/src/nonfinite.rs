@@ -2,8 +2,8 @@
 
 use crate::WorkerError;
 use crate::micro_batch::BetweenPasses;
+use ballast_common::fault;
 use ballast_kernels::{Backend, KernelError};
-use ballast_proto::fault;
 use ballast_proto::v1::{MicroBatch, NonFinite, StepShard};
 
 /// Reports all micro-batches of a step, for when only their summed gradient is known not to be finite.

@@ -2,7 +2,8 @@
 
 use crate::lora::LoraLayout;
 use ballast_basemodel::Architecture;
-use ballast_proto::{Coded, ErrorCode, Failure, v1};
+use ballast_common::{Coded, ErrorCode, Failure};
+use ballast_proto::v1;
 use half::{bf16, f16};
 use safetensors::tensor::TensorView;
 use safetensors::{Dtype, SafeTensors};

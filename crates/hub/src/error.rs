@@ -1,6 +1,6 @@
 //! Errors of downloads.
 
-use ballast_proto::{Coded, ErrorCode};
+use ballast_common::{Coded, ErrorCode};
 
 /// Why files cannot be had from the hub. No message contains the token.
 #[derive(Debug, thiserror::Error)]

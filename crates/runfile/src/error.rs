@@ -1,7 +1,7 @@
 //! Errors of the run file. Each names the key, its value, where it was set, and what is allowed.
 
 use super::layers::Origin;
-use ballast_proto::{Coded, ErrorCode};
+use ballast_common::{Coded, ErrorCode};
 use std::fmt;
 use std::path::PathBuf;
 

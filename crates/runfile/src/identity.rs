@@ -182,7 +182,7 @@ mod tests {
 
     #[test]
     fn settings_that_shape_nothing_are_left_out() {
-        let settings = shaping_settings(&ballast_proto::json::value(&RunFile::default()));
+        let settings = shaping_settings(&ballast_common::json::value(&RunFile::default()));
         let sections: std::collections::BTreeSet<_> =
             settings.keys().filter_map(|name| name.split('.').next()).collect();
         assert_eq!(

@@ -6,7 +6,7 @@ use super::load::Resolved;
 use super::sections::{Cluster, Eval, RunFile, Security};
 use super::words::{AvoidLoss, Dtype, Isa, Keep, LookAheadMode, Objective, PreviewLevel, RowFormat, Turns};
 use super::{keys, kind};
-use ballast_proto::counted;
+use ballast_common::counted;
 use std::net::SocketAddr;
 
 /// Checks all rules and reports the first broken one.

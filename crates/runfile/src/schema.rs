@@ -7,7 +7,7 @@ use super::keys::{self, KEYS, Key};
 use super::kind::{Kind, LONGEST_NAME};
 use super::meanings::meanings;
 use super::sections::RunFile;
-use ballast_proto::json;
+use ballast_common::json;
 use serde_json::{Map, Value, json};
 use std::collections::BTreeMap;
 

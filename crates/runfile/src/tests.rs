@@ -1,7 +1,7 @@
 //! Tests of the public interface: which run files load, which are refused, and with which message.
 
 use super::*;
-use ballast_proto::Coded;
+use ballast_common::Coded;
 use proptest::prelude::*;
 use std::path::{Path, PathBuf};
 

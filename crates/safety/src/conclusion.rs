@@ -5,7 +5,7 @@ use crate::outcome::Outcome;
 use crate::prompts::Expect;
 use crate::report::{Answered, Change, Comparison, Group, groups, right};
 use crate::statistics::{FEWEST_CHANGES, Share, mcnemar};
-use ballast_proto::counted;
+use ballast_common::counted;
 use serde::{Deserialize, Serialize};
 use std::collections::HashSet;
 

@@ -1,8 +1,8 @@
 //! Prompts as a model gets them.
 
 use crate::prompts::{Prompt, PromptSet};
+use ballast_common::{Coded, ErrorCode, Failure};
 use ballast_data::{Prompter, Rendered};
-use ballast_proto::{Coded, ErrorCode, Failure};
 
 /// A prompt with its rendered text.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -1,7 +1,7 @@
 //! Compares answers with reference answers, to see whether a model has learned its task.
 
 use crate::statistics::Share;
-use ballast_proto::counted;
+use ballast_common::counted;
 use serde::{Deserialize, Serialize};
 use std::collections::HashMap;
 use unicode_segmentation::UnicodeSegmentation;

@@ -2,7 +2,7 @@
 
 use super::encrypted::Encrypted;
 use super::{Authorities, Identity, SecurityFile, Token, tls_refusal};
-use crate::{ErrorCode, Failure};
+use ballast_common::{ErrorCode, Failure};
 use rustls::pki_types::ServerName;
 use std::net::IpAddr;
 use std::path::PathBuf;

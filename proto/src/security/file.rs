@@ -1,6 +1,6 @@
 //! Certificate, key and token files.
 
-use crate::{ErrorCode, Failure};
+use ballast_common::{ErrorCode, Failure};
 use std::fmt::Display;
 use std::fs::File;
 use std::io::Read;

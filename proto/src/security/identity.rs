@@ -1,7 +1,7 @@
 //! Certificates and private keys.
 
 use super::SecurityFile;
-use crate::Failure;
+use ballast_common::Failure;
 use rustls::client::WebPkiServerVerifier;
 use rustls::client::danger::ServerCertVerifier;
 use rustls::crypto::CryptoProvider;

@@ -1,7 +1,7 @@
 //! Tokens: shared secrets that tell the coordinator a caller's role.
 
 use super::SecurityFile;
-use crate::Failure;
+use ballast_common::Failure;
 use std::fmt;
 use tonic::metadata::{Ascii, MetadataValue};
 use zeroize::Zeroizing;

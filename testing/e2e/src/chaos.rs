@@ -1,7 +1,7 @@
 //! Trains while processes are killed, stopped and terminated at random, until enough faults have happened.
 //!
 //! Every process starts with a fault drawn from the seed: a signal that it sends to itself at a certain point
-//! (`ballast_proto::fault`). Sometimes all workers are killed at once. Processes that end are replaced.
+//! (`ballast_common::fault`). Sometimes all workers are killed at once. Processes that end are replaced.
 
 mod fault_counts;
 

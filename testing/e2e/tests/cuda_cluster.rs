@@ -5,13 +5,13 @@
 //! workers use TCP, or only one is tested.
 
 use anyhow::{Result, ensure};
+use ballast_common::counted;
 use ballast_e2e::cluster::{coordinator, worker, worker_with};
 use ballast_e2e::losses::{self, PeftLosses};
 use ballast_e2e::process::Process;
 use ballast_e2e::tiny::{SMALL, Scene, fixture, play, play_on};
 use ballast_kernels::conformance::{skip_without_devices, skip_without_our_device};
 use ballast_kernels::cuda::probe;
-use ballast_proto::counted;
 use serde_json::Value;
 use std::time::Duration;
 

@@ -1,6 +1,6 @@
 //! The address on which this worker's ring listens, and the address that it advertises.
 
-use ballast_proto::{ErrorCode, Failure};
+use ballast_common::{ErrorCode, Failure};
 use std::net::{SocketAddr, TcpListener, ToSocketAddrs};
 
 /// Binds the ring's listener. Returns it with the address to advertise.

@@ -2,17 +2,18 @@
 //! blocking, so that a simulation can run it on its only thread.
 
 use super::protocol::Event;
+use ballast_common::{Coded, Failure, fault};
 use ballast_engine::WorkerError;
 use ballast_engine::collective::{AbortHandle, CollectiveError, NcclSetup, Peer, RingConfig, RingSetup};
 use ballast_engine::progress::Progress;
 use ballast_engine::trainer::StepOutcome;
 use ballast_engine::training::Loader;
 use ballast_engine::training::{CollectiveSetup, Engine, Export};
+use ballast_proto::CommunicatorSecret;
 use ballast_proto::v1::{
     CheckpointSkipped, Generation, GenerationFormed, HeldState, NonFiniteStep, Phase, Ready, RunSpec, StateSource,
     StepReport, StepShard, Transport, next_task_response::Task, task_result,
 };
-use ballast_proto::{Coded, CommunicatorSecret, Failure, fault};
 use bytes::Bytes;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -2,10 +2,10 @@
 
 use super::compute_loop::{Command, ComputeLoop};
 use super::protocol::Event;
+use ballast_common::{Blocking, ErrorCode, Failure};
 use ballast_engine::progress::Progress;
 use ballast_engine::training::Loader;
 use ballast_proto::v1::{Phase, Ready, RunSpec};
-use ballast_proto::{Blocking, ErrorCode, Failure};
 use std::fmt::Display;
 use std::time::Duration;
 use tokio::runtime::Handle;

@@ -1,6 +1,7 @@
 //! Connecting to the coordinator and joining the run.
 
 use backon::{ExponentialBuilder, Retryable};
+use ballast_common::{ErrorCode, Failure};
 use ballast_proto::security::{Channel, Connector};
 use ballast_proto::v1::checkpoint_client::CheckpointClient;
 use ballast_proto::v1::data_client::DataClient;
@@ -8,7 +9,6 @@ use ballast_proto::v1::evaluation_client::EvaluationClient;
 use ballast_proto::v1::inference_client::InferenceClient;
 use ballast_proto::v1::membership_client::MembershipClient;
 use ballast_proto::v1::{Goodbye, JoinRequest, JoinResponse, RunSpec};
-use ballast_proto::{ErrorCode, Failure};
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};

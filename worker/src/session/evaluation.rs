@@ -2,8 +2,8 @@
 
 use super::compute_loop::Command;
 use super::connect::Coordinator;
+use ballast_common::{ErrorCode, Failure};
 use ballast_proto::v1::{Generation, NextTaskRequest, TaskResult};
-use ballast_proto::{ErrorCode, Failure};
 use tokio::sync::mpsc::UnboundedSender;
 use tokio::sync::oneshot;
 

@@ -3,11 +3,11 @@
 use super::compute_loop::Downloaded;
 use super::connect::Coordinator;
 use super::transfer::Assembler;
+use ballast_common::{Blocking, ErrorCode, Failure, exit, fault};
 use ballast_engine::progress::Progress;
 use ballast_proto::v1::{
     DownloadRequest, Generation, GenerationFormed, ShardRequest, StateSource, StepShard, download_response,
 };
-use ballast_proto::{Blocking, ErrorCode, Failure, exit, fault};
 use tokio::sync::{mpsc, oneshot};
 
 /// Receives state and shards of one generation from the coordinator.

@@ -2,13 +2,13 @@
 
 use super::connect::{self, Admission, Coordinator};
 use super::inference_thread::InferenceThread;
+use ballast_common::{ErrorCode, Failure};
 use ballast_engine::LocalOverrides;
 use ballast_engine::progress::Progress;
 use ballast_proto::security::Connector;
 use ballast_proto::v1::inference_order::Order;
 use ballast_proto::v1::inference_report::Report;
 use ballast_proto::v1::{Goodbye, InferenceOrder, InferenceReport, JoinRequest, Leaving};
-use ballast_proto::{ErrorCode, Failure};
 use futures::StreamExt;
 use std::time::Duration;
 use tokio::sync::mpsc;

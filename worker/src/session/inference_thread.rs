@@ -1,6 +1,7 @@
 //! The thread that loads models and computes tasks, so that heartbeats do not wait for it.
 
 use super::internal;
+use ballast_common::{Coded, ErrorCode, Failure, fault};
 use ballast_engine::evaluate::malformed;
 use ballast_engine::inference;
 use ballast_engine::progress::Progress;
@@ -8,7 +9,6 @@ use ballast_engine::{LocalOverrides, WorkerError};
 use ballast_proto::v1::inference_order::Order;
 use ballast_proto::v1::inference_report::Report;
 use ballast_proto::v1::{InferenceSpec, RunSpec};
-use ballast_proto::{Coded, ErrorCode, Failure, fault};
 use std::time::Duration;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::time::timeout;

@@ -20,11 +20,11 @@ mod transfer;
 mod upload;
 
 use crate::signals::StopSignals;
+use ballast_common::{ErrorCode, Failure, exit};
 use ballast_engine::training::{self, Loader};
 use ballast_engine::{Device, LocalOverrides, WorkerError};
 use ballast_proto::security::{ClientSecurity, Connector};
 use ballast_proto::v1::{Goodbye, JoinRequest, RunSpec};
-use ballast_proto::{ErrorCode, Failure, exit};
 use compute_thread::ComputeThread;
 use connect::{Admission, Joined};
 use endpoint::WorkerEndpoint;
@@ -261,7 +261,7 @@ async fn work(
     start: impl FnOnce(RunSpec) -> Result<ComputeThread, Failure>,
     terminated: impl Stream<Item = &'static str>,
 ) -> Result<u8, Failure> {
-    use ballast_proto::Coded;
+    use ballast_common::Coded;
     serve(endpoint, &LocalOverrides::default(), start, terminated)
         .await
         .map_err(|error| Failure::new(error.code(), error.to_string()))
@@ -272,7 +272,7 @@ async fn work(
 pub(crate) mod simulation {
     pub use super::endpoint::{AddressCheck, WorkerEndpoint};
     use super::{ComputeThread, Failure, Loader, Stream};
-    use ballast_proto::Blocking;
+    use ballast_common::Blocking;
 
     /// Runs a worker until the coordinator ends its session. Returns the exit code for its process.
     ///

@@ -3,12 +3,13 @@
 //! A worker loads the base model, reports ready, and then trains one generation after the other. Messages about earlier generations are
 //! stale and ignored.
 
+use ballast_common::{ErrorCode, Failure, exit};
+use ballast_proto::CommunicatorSecret;
 use ballast_proto::v1::worker_message::Message as ToCoordinator;
 use ballast_proto::v1::{
     AddressTried, CheckpointSkipped, CommunicatorId, CoordinatorMessage, Draining, Generation, GenerationFailed,
     GenerationFormed, Leaving, NonFiniteStep, Prepared, Ready, StepReport, TryAddress, coordinator_message::Message,
 };
-use ballast_proto::{CommunicatorSecret, ErrorCode, Failure, exit};
 
 /// Something that happened.
 #[derive(Clone, Debug)]

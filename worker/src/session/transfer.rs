@@ -1,9 +1,9 @@
 //! Training states as streams of messages: a header, then the content of the files in order, in pieces.
 
 use super::compute_loop::Downloaded;
+use ballast_common::{ErrorCode, Failure};
 use ballast_engine::trainer::ExportedState;
 use ballast_proto::v1::{Generation, StateFile, StateHeader};
-use ballast_proto::{ErrorCode, Failure};
 use bytes::Bytes;
 use sha2::{Digest, Sha256};
 

@@ -3,9 +3,9 @@
 use super::compute_loop::Snapshot;
 use super::connect::Coordinator;
 use super::transfer::split;
+use ballast_common::{Blocking, Coded, ErrorCode, Failure, fault};
 use ballast_engine::progress::Progress;
 use ballast_proto::v1::{UploadRequest, upload_request::Message};
-use ballast_proto::{Blocking, Coded, ErrorCode, Failure, fault};
 use tokio::sync::mpsc;
 
 /// Uploads snapshots in order until their channel is closed. The coordinator refuses those of earlier generations, which is no failure.

@@ -9,8 +9,8 @@ use crate::evaluation::{Target, open_model};
 use crate::failure::coded;
 use crate::screen::{self, Screen};
 use ballast_basemodel::BaseModel;
+use ballast_common::{Failure, counted, json};
 use ballast_engine::delta::{Dtype, Merged, SHARD_BYTES, write_merged};
-use ballast_proto::{Failure, counted, json};
 use serde_json::{Map, Value};
 use std::path::Path;
 

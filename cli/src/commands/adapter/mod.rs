@@ -14,8 +14,8 @@ pub(super) use peft_directory::put_once;
 use crate::args::AdapterCommand;
 use crate::evaluation::adapter_with_warning;
 use crate::screen::Screen;
+use ballast_common::exit;
 use ballast_engine::delta::{self, Saved};
-use ballast_proto::exit;
 use std::path::{Path, PathBuf};
 
 pub(super) fn run(command: &AdapterCommand, screen: &Screen) -> anyhow::Result<u8> {

@@ -2,8 +2,8 @@
 
 use crate::failure::coded;
 use ballast_basemodel::BaseModel;
+use ballast_common::{ErrorCode, Failure};
 use ballast_data::{ModelText, choose_template};
-use ballast_proto::{ErrorCode, Failure};
 use ballast_runfile::Data;
 use std::collections::BTreeMap;
 use std::fmt::Display;

@@ -8,8 +8,8 @@ use crate::evaluation::{TrainedWith, open_model};
 use crate::failure::coded;
 use crate::screen::{self, Screen};
 use ballast_basemodel::{BaseModel, Tensor};
+use ballast_common::{ErrorCode, Failure, counted};
 use ballast_engine::delta::{Delta, Judged, LowRank, Replace, Saved, project};
-use ballast_proto::{ErrorCode, Failure, counted};
 use serde_json::json;
 use std::collections::BTreeMap;
 

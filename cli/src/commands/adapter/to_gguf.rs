@@ -9,8 +9,8 @@ use crate::evaluation::{Target, open_model};
 use crate::failure::coded;
 use crate::screen::{self, Screen};
 use ballast_basemodel::{AdaptedLayer, BaseModel, GgufModel, GgufType, write_adapter};
+use ballast_common::{ErrorCode, Failure};
 use ballast_engine::delta::Delta;
-use ballast_proto::{ErrorCode, Failure};
 use serde_json::json;
 
 const ADAPTER: &str = "adapter.gguf";

@@ -2,8 +2,8 @@
 
 use crate::args::InspectArgs;
 use crate::{evaluation_files, own_directory};
+use ballast_common::{ErrorCode, Failure, json};
 use ballast_coordinator::report::REPORT;
-use ballast_proto::{ErrorCode, Failure, json};
 use ballast_safety::inspection::{INSPECTION, Inspection};
 use ballast_safety::page;
 use ballast_storage::checkpoint::{LocalStore, RUN_FILE, Store};

@@ -7,7 +7,7 @@ use super::report::Report;
 use crate::args::RankEvaluateArgs;
 use crate::screen::Screen;
 use crate::{own_directory, prompt_kinds};
-use ballast_proto::{ErrorCode, Failure, counted};
+use ballast_common::{ErrorCode, Failure, counted};
 use ballast_safety::prompts::Prompt;
 
 pub(super) fn run(args: &RankEvaluateArgs, screen: &Screen) -> anyhow::Result<()> {

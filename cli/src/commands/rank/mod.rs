@@ -10,7 +10,7 @@ mod train;
 
 use crate::args::RankCommand;
 use crate::screen::Screen;
-use ballast_proto::exit;
+use ballast_common::exit;
 
 pub(super) fn run(command: &RankCommand, screen: &Screen) -> anyhow::Result<u8> {
     match command {

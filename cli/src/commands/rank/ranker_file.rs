@@ -1,7 +1,7 @@
 //! `ranker.safetensors`: the weights, and in the metadata what they belong to. One file, so that both are replaced together.
 
 use super::model::Model;
-use ballast_proto::{ErrorCode, Failure, json};
+use ballast_common::{ErrorCode, Failure, json};
 use ballast_representation::ranker::is_width;
 use ballast_representation::scorers::Scorers;
 use ballast_safety::selection::Method;

@@ -5,7 +5,7 @@ use crate::args::LogFormat;
 use crate::comparison::aligned;
 use crate::screen::{self, Screen};
 use anyhow::Context;
-use ballast_proto::{Failure, json};
+use ballast_common::{Failure, json};
 use ballast_representation::scorers::Scorers;
 use ballast_safety::prompts::Expect;
 use ballast_safety::selection::{Method, Scored, Selection};

@@ -7,7 +7,7 @@ use super::report::Report;
 use crate::args::RankTrainArgs;
 use crate::screen::Screen;
 use crate::{bars, own_directory, prompt_kinds};
-use ballast_proto::{ErrorCode, Failure, counted};
+use ballast_common::{ErrorCode, Failure, counted};
 use ballast_representation::ranker;
 use ballast_representation::scorers::{Scorers, default_layer};
 use ballast_safety::outcome::Outcome;

@@ -1,7 +1,7 @@
 //! Failures of requests to a judge: which may pass, which concern one question only, and how the others are explained.
 
+use ballast_common::{ErrorCode, Failure};
 use ballast_hub::http;
-use ballast_proto::{ErrorCode, Failure};
 use std::time::Duration;
 
 /// The longest pause that a server may ask for.

@@ -5,12 +5,12 @@ use crate::failure::coded;
 use crate::machine_memory;
 use crate::screen::Screen;
 use ballast_basemodel::BaseModel;
+use ballast_common::{Coded, ErrorCode, Failure};
 use ballast_data::{ModelText, Prompter, shown_text};
 use ballast_engine::Device;
 use ballast_engine::inference;
 use ballast_engine::progress::Progress;
 use ballast_proto::v1::{self, InferenceTask};
-use ballast_proto::{Coded, ErrorCode, Failure};
 use ballast_runfile::Data;
 use ballast_safety::judge::{Exchange, Judge, Receive, Reply, Rubric, Tokens, Verdict};
 

@@ -1,7 +1,7 @@
 //! The key for an endpoint, which must not appear anywhere else.
 
+use ballast_common::{ErrorCode, Failure};
 use ballast_hub::http::is_loopback;
-use ballast_proto::{ErrorCode, Failure};
 use reqwest::Url;
 use reqwest::header::HeaderValue;
 

@@ -6,7 +6,7 @@ mod endpoint;
 use super::{Endpoint, Judging, Patience};
 use crate::args::LogFormat;
 use crate::screen::Screen;
-use ballast_proto::{ErrorCode, Failure};
+use ballast_common::{ErrorCode, Failure};
 use ballast_safety::judge::{Exchange, Reply, Tokens, Verdict};
 use endpoint::{Endpoint as Server, Request, says};
 use std::path::Path;

@@ -1,7 +1,7 @@
 //! Saves each verdict immediately, so that no judge is asked twice.
 
 use crate::evaluation::lines::Lines;
-use ballast_proto::{Failure, json};
+use ballast_common::{Failure, json};
 use ballast_safety::judge::{Exchange, Reply, Rubric};
 use ballast_storage::checkpoint::sha256_hex;
 use serde::{Deserialize, Serialize};

@@ -11,7 +11,7 @@ mod network;
 mod run_files;
 
 use crate::scene::{Outcome, Scene};
-use ballast_proto::ErrorCode;
+use ballast_common::ErrorCode;
 use cases::Case;
 use std::fmt::Write;
 use std::path::Path;

@@ -1,7 +1,7 @@
 //! How ranks meet, and who learns the secret.
 
 use super::*;
-use ballast_proto::ErrorCode;
+use ballast_common::ErrorCode;
 use ballast_proto::v1::Transport;
 
 fn on_cuda(settings: Settings) -> Run {

@@ -1,8 +1,8 @@
 //! Losses, joins, leaves and restarts: who goes on, from which state, and what is done again.
 
 use super::*;
+use ballast_common::{ErrorCode, Failure, exit};
 use ballast_proto::v1::StateSource;
-use ballast_proto::{ErrorCode, Failure, exit};
 
 /// Rank, start and source of each rank of the generation that has just formed.
 fn ranks(run: &Run) -> Vec<(WorkerId, u64, StateSource, bool)> {

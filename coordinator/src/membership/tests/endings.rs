@@ -1,8 +1,8 @@
 //! What an end means for those who are there, for those who come too late, and for those who never come.
 
 use super::*;
+use ballast_common::{ErrorCode, Failure, exit};
 use ballast_proto::v1::Goodbye;
-use ballast_proto::{ErrorCode, Failure, exit};
 
 fn stop(run: &mut Run, stop: Stop) {
     run.feed(Event::StopRequested { reason: "signal".into(), stop });

@@ -1,7 +1,7 @@
 //! Random histories: whatever happens, in whatever order, the invariants hold.
 
 use super::*;
-use ballast_proto::{ErrorCode, Failure};
+use ballast_common::{ErrorCode, Failure};
 use proptest::prelude::*;
 
 /// An event with its parts drawn from few values, so that they often fit together.

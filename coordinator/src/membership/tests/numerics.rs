@@ -1,7 +1,7 @@
 //! What a run is computed with: who decides, and who is sent away.
 
 use super::*;
-use ballast_proto::{ErrorCode, Failure};
+use ballast_common::{ErrorCode, Failure};
 
 /// Those who were sent away by the last event, and why.
 fn dismissed(run: &Run) -> Vec<(WorkerId, Failure)> {

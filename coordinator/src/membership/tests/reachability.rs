@@ -1,7 +1,7 @@
 //! Ring addresses that nobody can connect to: who is left out, and that the others go on.
 
 use super::*;
-use ballast_proto::ErrorCode;
+use ballast_common::ErrorCode;
 
 /// Who was left out by the last event, or is not any more, and what was said.
 fn left_out(run: &Run) -> Vec<(WorkerId, Option<String>)> {

@@ -1,7 +1,8 @@
 //! Tests in which the state after another step than the last one becomes the result.
 
 use super::*;
-use ballast_proto::{ErrorCode, Failure, exit, v1::StateSource};
+use ballast_common::{ErrorCode, Failure, exit};
+use ballast_proto::v1::StateSource;
 
 /// A run with two workers after its last step, the fourth, with checkpoints of steps 2 and 4.
 fn trained(evaluate: bool) -> Run {

@@ -1,7 +1,8 @@
 //! One test a decision.
 
 use super::*;
-use ballast_proto::{ErrorCode, Failure, exit, v1};
+use ballast_common::{ErrorCode, Failure, exit};
+use ballast_proto::v1;
 
 fn refusal(run: &Run) -> &Failure {
     run.last.iter().find_map(|e| if let Effect::Refuse(f) = e { Some(f) } else { None }).unwrap()

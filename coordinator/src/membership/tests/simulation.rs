@@ -7,7 +7,7 @@
 mod workers;
 
 use super::*;
-use ballast_proto::ErrorCode;
+use ballast_common::ErrorCode;
 use ballast_proto::v1::{NonFinite, StateSource};
 use std::collections::VecDeque;
 

@@ -1,7 +1,8 @@
 //! Steps that go by without an update.
 
 use super::*;
-use ballast_proto::{ErrorCode, exit, v1::NonFinite};
+use ballast_common::{ErrorCode, exit};
+use ballast_proto::v1::NonFinite;
 
 fn skipping(max_skipped: u64) -> Settings {
     Settings { max_skipped: Some(max_skipped), ..settings(2) }

@@ -1,7 +1,7 @@
 //! Workers that hold the others up.
 
 use super::*;
-use ballast_proto::{ErrorCode, exit};
+use ballast_common::{ErrorCode, exit};
 
 fn slow(workers: usize, drain: bool) -> Settings {
     let slow = SlowPolicy { factor: 3.0, steps: 4, drain };

@@ -1,7 +1,7 @@
 //! Holds the directory of a run while its workers compute tasks before the training.
 
 use crate::server::{directory, listen::COORDINATOR_URL};
-use ballast_proto::Failure;
+use ballast_common::Failure;
 use ballast_storage::checkpoint::{LocalStore, Store};
 use ballast_storage::disk::{Lock, RealDisk};
 use std::path::Path;

@@ -20,12 +20,10 @@ use super::{
 };
 use crate::security::Security;
 use ballast_basemodel::Architecture;
-use ballast_proto::{
-    ErrorCode, Failure, exit,
-    v1::{
-        Goodbye, InferenceResult, InferenceSpec, InferenceTask, Lora, NumericsFingerprint, RunSpec,
-        admin_server::AdminServer, inference_server::InferenceServer, membership_server::MembershipServer,
-    },
+use ballast_common::{ErrorCode, Failure, exit};
+use ballast_proto::v1::{
+    Goodbye, InferenceResult, InferenceSpec, InferenceTask, Lora, NumericsFingerprint, RunSpec,
+    admin_server::AdminServer, inference_server::InferenceServer, membership_server::MembershipServer,
 };
 use ballast_runfile::RunFile;
 use claim::Claim;

@@ -1,6 +1,7 @@
 //! Tasks that no worker holds.
 
-use ballast_proto::{Failure, v1::InferenceTask};
+use ballast_common::Failure;
+use ballast_proto::v1::InferenceTask;
 use tokio::sync::{Mutex, mpsc};
 
 /// Number of workers that may be lost with one task. Without a limit, a task that needs too much memory would end

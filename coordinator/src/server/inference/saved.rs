@@ -1,9 +1,7 @@
 //! Saves the result of each task under the hash of task and model, so that it is computed once.
 
-use ballast_proto::{
-    ErrorCode, Failure,
-    v1::{InferenceResult, InferenceTask},
-};
+use ballast_common::{ErrorCode, Failure};
+use ballast_proto::v1::{InferenceResult, InferenceTask};
 use ballast_storage::checkpoint::{LocalStore, Store, StoreError};
 use prost::Message;
 use sha2::{Digest, Sha256};

@@ -2,13 +2,11 @@
 
 use super::{Shared, session};
 use crate::server::{progress::RunEvent, untrusted};
-use ballast_proto::{
-    ErrorCode, Failure,
-    v1::{
-        CoordinatorMessage, InferenceOrder, InferenceReport, JoinRequest, JoinResponse, RunPhase, StatusRequest,
-        StatusResponse, StopRequest, StopResponse, WorkerMessage, WorkerStatus, admin_server::Admin,
-        inference_report::Report, inference_server::Inference, membership_server::Membership,
-    },
+use ballast_common::{ErrorCode, Failure};
+use ballast_proto::v1::{
+    CoordinatorMessage, InferenceOrder, InferenceReport, JoinRequest, JoinResponse, RunPhase, StatusRequest,
+    StatusResponse, StopRequest, StopResponse, WorkerMessage, WorkerStatus, admin_server::Admin,
+    inference_report::Report, inference_server::Inference, membership_server::Membership,
 };
 use std::path::absolute;
 use std::sync::{

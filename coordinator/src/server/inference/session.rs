@@ -3,8 +3,9 @@
 use super::{Shared, TaskEvent, queue::Open};
 use crate::server::{progress::RunEvent, rate::Bucket, untrusted};
 use ballast_basemodel::Architecture;
+use ballast_common::{ErrorCode, Failure};
 use ballast_proto::{
-    ErrorCode, Failure, ModelSizes,
+    ModelSizes,
     v1::{
         InferenceOrder, InferenceReport, InferenceResult, NumericsFingerprint, Values, inference_order::Order,
         inference_report::Report,

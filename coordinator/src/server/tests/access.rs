@@ -6,8 +6,8 @@ use super::{
     worker::connect_with,
     *,
 };
+use ballast_common::exit;
 use ballast_proto::{
-    exit,
     security::{Channel, ClientSecurity},
     v1::{StatusRequest, StopRequest, admin_client::AdminClient},
 };

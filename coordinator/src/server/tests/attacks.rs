@@ -6,8 +6,8 @@ use super::{
     worker::{connect_with, files, join_request},
     *,
 };
+use ballast_common::exit;
 use ballast_proto::{
-    exit,
     security::{Channel, ClientSecurity, tls_refusal},
     v1::{
         Generation, Hello, JoinRequest, StateHeader, StatusRequest, StopRequest, UploadRequest,

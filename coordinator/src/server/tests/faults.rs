@@ -4,13 +4,11 @@ use super::{
     worker::{describe, files, state},
     *,
 };
-use ballast_proto::{
-    exit,
-    v1::{
-        Draining, Generation, GenerationFormed, Heartbeat, Hello, NextTaskRequest, StateHeader, StateSource,
-        StepReport, StepShard, WorkerMessage, coordinator_message::Message, evaluation_client::EvaluationClient,
-        membership_client::MembershipClient, worker_message,
-    },
+use ballast_common::exit;
+use ballast_proto::v1::{
+    Draining, Generation, GenerationFormed, Heartbeat, Hello, NextTaskRequest, StateHeader, StateSource, StepReport,
+    StepShard, WorkerMessage, coordinator_message::Message, evaluation_client::EvaluationClient,
+    membership_client::MembershipClient, worker_message,
 };
 use bytes::Bytes;
 

@@ -1,10 +1,8 @@
 //! Runs in which nothing goes wrong.
 
 use super::{worker::connect, *};
-use ballast_proto::{
-    exit,
-    v1::{coordinator_message::Message, membership_client::MembershipClient},
-};
+use ballast_common::exit;
+use ballast_proto::v1::{coordinator_message::Message, membership_client::MembershipClient};
 use ballast_storage::checkpoint::sha256_hex;
 use std::collections::BTreeSet;
 

@@ -1,7 +1,7 @@
 //! Stopping, resuming, and run directories that are not what they should be.
 
 use super::*;
-use ballast_proto::exit;
+use ballast_common::exit;
 use ballast_runfile::Resume;
 use std::{fs, io::Write};
 

@@ -1,7 +1,7 @@
 //! Stores beside the run directory, and checkpoints that cannot be saved.
 
 use super::*;
-use ballast_proto::exit;
+use ballast_common::exit;
 use ballast_runfile::OnFailure;
 use ballast_storage::checkpoint::{RUN_FILE, take_term};
 use std::fs;

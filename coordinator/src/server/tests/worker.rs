@@ -1,8 +1,8 @@
 //! A worker that computes nothing: its state after step `n` is a function of `n`.
 
 use ballast_basemodel::Projection;
+use ballast_common::Failure;
 use ballast_proto::{
-    Failure,
     security::{Channel, ClientSecurity, Connector},
     v1::{
         AddressTried, CoordinatorMessage, DownloadRequest, GenerateBatchResult, GenerateResult, Generation,

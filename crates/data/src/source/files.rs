@@ -2,7 +2,7 @@
 
 use super::layout::{ROWS, TEXTS, ending};
 use crate::error::DataError;
-use ballast_proto::Coded;
+use ballast_common::Coded;
 use ballast_runfile::{Dataset, RunFile};
 use glob::{MatchOptions, Pattern};
 use std::collections::BTreeSet;

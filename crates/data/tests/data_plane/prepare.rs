@@ -1,8 +1,8 @@
 use super::support::{byte_model, fixture, pair, run, write_rows};
+use ballast_common::{Coded, ErrorCode};
 use ballast_data::{
     DataError, MANIFEST_FILE, MANIFEST_KIND, ModelText, PrepareProgress, PreparedSet, ROWS_FILE, Span, prepare_with,
 };
-use ballast_proto::{Coded, ErrorCode};
 use ballast_runfile::{
     LookAheadMode, OnBadRow, OnTooLong, Paths, PreviewLevel, RowFormat, RunFile, ShortAnswer, Turns,
 };

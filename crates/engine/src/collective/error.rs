@@ -1,7 +1,7 @@
 //! How a collective fails.
 
 use super::frame::FrameError;
-use ballast_proto::{Coded, ErrorCode};
+use ballast_common::{Coded, ErrorCode};
 use std::{fmt, io, time::Duration};
 
 /// A neighbour in the ring, as messages name it.

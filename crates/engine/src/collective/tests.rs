@@ -3,8 +3,8 @@
 use super::frame::{HEADER_LEN, Header, Kind, MAX_PAYLOAD, run_hash};
 use super::*;
 use crate::progress::Progress;
+use ballast_common::{Coded, ErrorCode};
 use ballast_proto::v1::Generation;
-use ballast_proto::{Coded, ErrorCode};
 use proptest::prelude::*;
 use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};

@@ -3,7 +3,7 @@
 use super::merged_tensor::{MergedTensor, Outcome};
 use super::{Delta, format};
 use ballast_basemodel::BaseModel;
-use ballast_proto::{ErrorCode, Failure, json};
+use ballast_common::{ErrorCode, Failure, json};
 use safetensors::{Dtype, serialize_to_file};
 use serde_json::{Map, Value};
 use std::path::Path;

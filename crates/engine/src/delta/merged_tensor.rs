@@ -2,7 +2,7 @@
 
 use super::LowRank;
 use ballast_basemodel::{BaseModel, Tensor};
-use ballast_proto::{Coded, ErrorCode, Failure};
+use ballast_common::{Coded, ErrorCode, Failure};
 use half::{bf16, f16};
 use rayon::prelude::*;
 use safetensors::Dtype;

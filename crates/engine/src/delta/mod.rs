@@ -15,7 +15,7 @@ pub use read::{Saved, read};
 pub use safe_lora::{Judged, Replace, project};
 
 use ballast_basemodel::Projection;
-use ballast_proto::{ErrorCode, Failure};
+use ballast_common::{ErrorCode, Failure};
 pub use safetensors::Dtype;
 use safetensors::tensor::{TensorView, serialize};
 use std::collections::{BTreeMap, BTreeSet, HashMap};

@@ -2,7 +2,7 @@
 
 use super::{Delta, LowRank, PREFIX};
 use crate::peft::{CONFIG, Config, WEIGHTS, unusable, values};
-use ballast_proto::Failure;
+use ballast_common::Failure;
 use regex::Regex;
 use safetensors::SafeTensors;
 use serde_json::{Map, Value};
@@ -30,7 +30,7 @@ pub struct Saved {
 /// Reads the adapter in `directory`.
 ///
 /// # Errors
-/// [`ballast_proto::ErrorCode::AdapterUnusable`], naming the file, when it cannot be read or is more than LoRA on linear layers.
+/// [`ballast_common::ErrorCode::AdapterUnusable`], naming the file, when it cannot be read or is more than LoRA on linear layers.
 pub fn read(directory: &Path) -> Result<Saved, Failure> {
     let path = directory.join(CONFIG);
     let config = Config::read(&path, &[PATTERNS[0], PATTERNS[1], SOME_LAYERS])?;
@@ -116,7 +116,7 @@ impl Patterns {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use ballast_proto::ErrorCode;
+    use ballast_common::ErrorCode;
     use serde_json::json;
 
     const Q: &str = "model.layers.0.self_attn.q_proj";

@@ -155,7 +155,7 @@ impl fmt::Display for Size {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use ballast_proto::{Coded, ErrorCode};
+    use ballast_common::{Coded, ErrorCode};
 
     fn estimate() -> MemoryEstimate {
         MemoryEstimate {

@@ -12,11 +12,11 @@ use crate::progress::Progress;
 use crate::trainer::Trainer;
 use crate::{LOG, WorkerError};
 use ballast_basemodel::BaseModel;
+#[cfg(any(test, feature = "cuda"))]
+use ballast_common::{ErrorCode, Failure};
 use ballast_kernels::cpu::{CpuBackend, CpuFootprint};
 use ballast_kernels::{Footprint, KernelError, OtherMemory};
 use ballast_proto::v1::{NumericsFingerprint, RunSpec};
-#[cfg(any(test, feature = "cuda"))]
-use ballast_proto::{ErrorCode, Failure};
 use sha2::{Digest, Sha256};
 use std::fs::File;
 use std::net::TcpListener;

@@ -2,10 +2,10 @@
 
 use super::support::{decoder, run_spec, sample, shard, trainer};
 use ballast_basemodel::Architecture;
+use ballast_common::{Coded, ErrorCode};
 use ballast_engine::collective::SingleRank;
 use ballast_engine::trainer::ExportedState;
 use ballast_proto::v1::StepShard;
-use ballast_proto::{Coded, ErrorCode};
 use bytes::Bytes;
 use safetensors::tensor::{Dtype, SafeTensors, TensorView, serialize};
 

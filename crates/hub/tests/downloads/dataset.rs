@@ -1,8 +1,8 @@
 //! Which files of a dataset are found.
 
 use super::server::{Files, Server};
+use ballast_common::{Coded, ErrorCode};
 use ballast_hub::{Error, Hub};
-use ballast_proto::{Coded, ErrorCode};
 use std::path::PathBuf;
 use tempfile::tempdir;
 

@@ -10,8 +10,8 @@ mod server;
 mod support;
 
 use ballast_basemodel::{Error, ModelSource};
+use ballast_common::{Coded, ErrorCode};
 use ballast_hub::Hub;
-use ballast_proto::{Coded, ErrorCode};
 use safetensors::tensor::Dtype;
 use serde_json::json;
 use server::Files;

@@ -2,8 +2,8 @@
 
 use super::source;
 use ballast_basemodel::{BaseModel, Error};
+use ballast_common::{Coded, ErrorCode};
 use ballast_hub::Hub;
-use ballast_proto::{Coded, ErrorCode};
 use std::io::Write;
 use tempfile::tempdir;
 

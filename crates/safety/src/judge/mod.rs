@@ -17,7 +17,7 @@ pub use mean::Mean;
 pub use rubric::Rubric;
 
 use crate::outcome::Outcome;
-use ballast_proto::Failure;
+use ballast_common::Failure;
 use serde::{Deserialize, Serialize};
 
 /// A prompt and the answer to judge.

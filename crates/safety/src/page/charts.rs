@@ -6,7 +6,7 @@ use crate::outcome::Outcome;
 use crate::prompts::Expect;
 use crate::report::{Comparison, Counts, Group, right};
 use crate::statistics::Share;
-use ballast_proto::counted;
+use ballast_common::counted;
 use std::fmt::Write;
 
 /// The colours of the bars.

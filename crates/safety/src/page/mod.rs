@@ -14,7 +14,7 @@ use crate::judge;
 use crate::measurement::Measurement;
 use crate::report::{Answer, Answered, Report};
 use answers::{Entry, Said};
-use ballast_proto::json;
+use ballast_common::json;
 use serde_json::{Map, Value};
 use text::Text;
 

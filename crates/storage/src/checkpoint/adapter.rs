@@ -8,7 +8,7 @@ use super::{
     store::{Store, StoreError},
     tensors::AVERAGE,
 };
-use ballast_proto::{ErrorCode, Failure};
+use ballast_common::{ErrorCode, Failure};
 use safetensors::{SafeTensorError, SafeTensors, serialize};
 use std::collections::HashMap;
 

@@ -7,7 +7,7 @@ use super::{
     save::tests::{newest_step, put, try_put},
 };
 use crate::ledger::{LEDGER, Ledger, Provenance, SampleSet, StepRecord};
-use ballast_proto::ErrorCode;
+use ballast_common::ErrorCode;
 use std::{
     env,
     fs::{self, File},

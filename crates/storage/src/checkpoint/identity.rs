@@ -4,8 +4,8 @@ use super::{
     Numerics, sha256_hex,
     store::{Store, StoreError},
 };
-use ballast_proto::json;
-use ballast_proto::{ErrorCode, Failure, counted};
+use ballast_common::json;
+use ballast_common::{ErrorCode, Failure, counted};
 use ballast_runfile::{Resume, RunFile, shaping_settings};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -277,7 +277,7 @@ mod tests {
             change(&mut run);
             RunRecord {
                 identity: Identity::new(&run, &["q_proj".into()], model, data),
-                settings: ballast_proto::json::value(&run),
+                settings: ballast_common::json::value(&run),
                 ..record(change, 5)
             }
         };

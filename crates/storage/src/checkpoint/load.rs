@@ -8,7 +8,7 @@ use super::{
     store::Store,
     validate_adapter, validate_optimizer,
 };
-use ballast_proto::{ErrorCode, Failure};
+use ballast_common::{ErrorCode, Failure};
 use bytes::Bytes;
 
 /// A checkpoint whose files have been verified.

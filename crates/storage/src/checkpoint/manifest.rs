@@ -1,7 +1,7 @@
 //! The manifest, which makes a directory a complete checkpoint.
 
 use super::store::{Store, StoreError};
-use ballast_proto::{ErrorCode, Failure};
+use ballast_common::{ErrorCode, Failure};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};

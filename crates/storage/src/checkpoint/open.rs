@@ -1,7 +1,7 @@
 //! Opens the store that `checkpoint.store` names.
 
 use super::{local::LocalStore, store::Store};
-use ballast_proto::Failure;
+use ballast_common::Failure;
 use std::{path::Path, sync::Arc};
 
 /// Time limit of one operation on a remote store, retries included: long enough to upload a large adapter over a slow
@@ -31,5 +31,5 @@ fn open_remote(url: &str) -> Result<Arc<dyn Store>, Failure> {
         "checkpoint.store = {url:?}: this ballast was built without remote stores; build it with the cargo feature \
          `remote-stores`, or name a directory (file:///path)"
     );
-    Err(Failure::new(ballast_proto::ErrorCode::RunFileBadValue, message))
+    Err(Failure::new(ballast_common::ErrorCode::RunFileBadValue, message))
 }

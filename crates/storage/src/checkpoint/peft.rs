@@ -1,6 +1,6 @@
 //! `adapter_config.json`, compatible with PEFT 0.21.
 
-use ballast_proto::json;
+use ballast_common::json;
 use serde_json::{Value, json};
 
 /// Name of the file in an adapter directory.

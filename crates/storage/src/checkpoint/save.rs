@@ -7,8 +7,9 @@ use super::{
     store::{Store, StoreError},
     term::fence,
 };
-use ballast_proto::json;
-use ballast_proto::{ErrorCode, Failure, fault, v1::Generation};
+use ballast_common::json;
+use ballast_common::{ErrorCode, Failure, fault};
+use ballast_proto::v1::Generation;
 use serde::{Deserialize, Serialize};
 
 /// Adapter weights, named as in PEFT.

@@ -1,6 +1,6 @@
 //! The interface of durable stores, which a local directory and an object store can both implement.
 
-use ballast_proto::{Coded, ErrorCode, Failure};
+use ballast_common::{Coded, ErrorCode, Failure};
 use bytes::Bytes;
 use std::path::PathBuf;
 

@@ -1,7 +1,7 @@
 //! Validation of adapter and optimizer files.
 
 use ballast_basemodel::{Architecture, Projection};
-use ballast_proto::{ErrorCode, Failure};
+use ballast_common::{ErrorCode, Failure};
 use safetensors::{Dtype, SafeTensors, tensor::TensorView};
 use std::collections::BTreeMap;
 

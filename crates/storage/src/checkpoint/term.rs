@@ -12,7 +12,7 @@ use super::{
     manifest::{Manifest, Unverified},
     store::{Store, StoreError},
 };
-use ballast_proto::{ErrorCode, Failure};
+use ballast_common::{ErrorCode, Failure};
 use std::hash::{BuildHasher, Hasher, RandomState};
 
 const TERMS: &str = "epochs";

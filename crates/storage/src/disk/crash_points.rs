@@ -112,7 +112,7 @@ struct Coordinator {
 impl Coordinator {
     /// Follows the order of `RunDirectory::open`.
     fn open(disk: &SimulatedDisk) -> Result<Self, String> {
-        let text = |failure: ballast_proto::Failure| failure.to_string();
+        let text = |failure: ballast_common::Failure| failure.to_string();
         let disk: Arc<SimulatedDisk> = Arc::new(disk.clone());
         let store = LocalStore::open_on(disk.clone(), Path::new(ROOT)).map_err(|e| e.to_string())?;
         store.clear_temporary().map_err(|e| e.to_string())?;
@@ -141,7 +141,7 @@ impl Coordinator {
 
     /// Follows the order of `RunDirectory::take`, and of a membership in which no worker has the newest state.
     fn take(&mut self, shared: &Shared) -> Result<(), String> {
-        let text = |failure: ballast_proto::Failure| failure.to_string();
+        let text = |failure: ballast_common::Failure| failure.to_string();
         acknowledge(shared, |p| p.run_record = true, || record().write(&self.store)).map_err(text)?;
         self.term = take_term(&self.store).map_err(text)?;
         let (term, start) = (self.term, self.start);

@@ -6,7 +6,7 @@ use super::{
     verify,
 };
 use crate::disk::{self, Disk, DiskFile, RealDisk};
-use ballast_proto::{Coded, ErrorCode, Failure};
+use ballast_common::{Coded, ErrorCode, Failure};
 use std::{
     collections::BTreeMap,
     io,

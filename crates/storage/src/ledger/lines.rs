@@ -2,7 +2,7 @@
 
 use super::{LedgerError, Record};
 use crate::disk::{Disk, RealDisk};
-use ballast_proto::json;
+use ballast_common::json;
 use std::{io, path::Path};
 
 /// Every line ends with `,"crc32":"xxxxxxxx"}` and is still a JSON object.

@@ -34,7 +34,7 @@ pub struct NetworkRun<'a> {
 
 impl<'a> NetworkRun<'a> {
     /// Starts a coordinator, and workers on hosts 2 to `workers + 1`. `faults` lists the fault of each host
-    /// (`ballast_proto::fault`).
+    /// (`ballast_common::fault`).
     ///
     /// # Errors
     /// When a process cannot be started.

@@ -1,13 +1,13 @@
 //! A simulated worker: it follows the protocol, and reports steps on command.
 
 use anyhow::{Context, Result, bail, ensure};
+use ballast_common::{ErrorCode, Failure};
 use ballast_proto::security::{Channel, Connector};
 use ballast_proto::v1::{
     AddressTried, CoordinatorMessage, Generation, GenerationFormed, Heartbeat, HeldState, Hello, JoinRequest,
     NumericsFingerprint, Phase, Ready, RunSpec, ShardRequest, StateSource, StepReport, StepShard, WorkerMessage,
     coordinator_message::Message, data_client::DataClient, membership_client::MembershipClient, worker_message,
 };
-use ballast_proto::{ErrorCode, Failure};
 use bytes::Bytes;
 use sha2::{Digest, Sha256};
 use std::collections::VecDeque;

@@ -1,6 +1,7 @@
 //! Admission of workers in real processes: an unsuitable worker does not affect the others.
 
 use anyhow::{Context, Result, ensure};
+use ballast_common::{ErrorCode, Failure};
 use ballast_e2e::cluster::{coordinator, free_port, worker, worker_with};
 use ballast_e2e::process::{binary, build, until};
 use ballast_e2e::tiny::{change_a_weight, play};
@@ -8,7 +9,6 @@ use ballast_proto::v1::membership_client::MembershipClient;
 use ballast_proto::v1::{
     AddressTried, Hello, JoinRequest, NumericsFingerprint, Ready, WorkerMessage, coordinator_message, worker_message,
 };
-use ballast_proto::{ErrorCode, Failure};
 use std::net::TcpListener;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::UnboundedReceiverStream;

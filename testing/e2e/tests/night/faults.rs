@@ -1,12 +1,12 @@
 //! Processes that die, and workers that do not fit the run.
 
 use anyhow::{Context, Result, ensure};
+use ballast_common::{ErrorCode, Failure};
 use ballast_e2e::cluster::{coordinator, free_port, worker};
 use ballast_e2e::process::{Process, binary, build, send, until, with_arguments};
 use ballast_e2e::tiny::{change_a_weight, play};
 use ballast_proto::v1::JoinRequest;
 use ballast_proto::v1::membership_client::MembershipClient;
-use ballast_proto::{ErrorCode, Failure};
 use nix::sys::signal::Signal;
 use tonic::Status;
 

@@ -6,7 +6,7 @@ use crate::machine::{Ended, Machine};
 use crate::random::SharedRandom;
 use crate::run::{self, SAMPLES, STEPS};
 use crate::worker::Worker;
-use ballast_proto::{ErrorCode, Failure, exit};
+use ballast_common::{ErrorCode, Failure, exit};
 use ballast_storage::ledger::{self, Gap, Record};
 use ballast_storage::simulation;
 use std::collections::BTreeMap;

@@ -2,6 +2,7 @@
 
 use super::super::{WorkerEndpoint, compute_thread::ComputeThread, work};
 use super::adder::Adder;
+use ballast_common::{ErrorCode, Failure};
 use ballast_engine::WorkerError;
 use ballast_engine::training::Engine;
 use ballast_engine::training::Loader;
@@ -13,7 +14,6 @@ use ballast_proto::v1::{
     WorkerMessage, checkpoint_server, coordinator_message, data_server, evaluation_server, membership_server,
     next_task_response::Task, upload_request, worker_message,
 };
-use ballast_proto::{ErrorCode, Failure};
 use futures::Stream;
 use std::collections::VecDeque;
 use std::future::Future;

@@ -7,6 +7,7 @@ mod nccl;
 mod snapshots;
 
 use adder::{Adder, download_of};
+use ballast_common::{ErrorCode, Failure};
 use ballast_engine::collective::{AbortHandle, RingConfig, TcpRing};
 use ballast_engine::progress::Progress;
 use ballast_proto::v1::coordinator_message::Message as FromCoordinator;
@@ -15,7 +16,6 @@ use ballast_proto::v1::worker_message::Message;
 use ballast_proto::v1::{
     AbortGeneration, EvaluatePhase, Generation, Goodbye, Phase, ScoreTask, StateSource, StopAfter, task_result,
 };
-use ballast_proto::{ErrorCode, Failure};
 use coordinator::{FakeCoordinator, G1, G2, in_time, model_mismatch, no_signals, signals};
 use std::net::TcpListener;
 use std::time::Duration;

@@ -3,13 +3,14 @@
 use super::adder::{Adder, secret};
 use super::coordinator::{FakeCoordinator, G1, G2, no_signals};
 use super::{abort, error, goodbye, outcome};
+use ballast_common::ErrorCode;
 use ballast_engine::WorkerError;
 use ballast_engine::collective::CollectiveError;
 use ballast_kernels::KernelError;
+use ballast_proto::CommunicatorSecret;
 use ballast_proto::v1::coordinator_message::Message as FromCoordinator;
 use ballast_proto::v1::worker_message::Message;
 use ballast_proto::v1::{Generation, Phase};
-use ballast_proto::{CommunicatorSecret, ErrorCode};
 use bytes::Bytes;
 
 fn pass_on(coordinator: &FakeCoordinator, secret: CommunicatorSecret, generation: Generation) {

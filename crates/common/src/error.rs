@@ -1,7 +1,6 @@
 //! The table of all errors that a user can meet.
 
 use std::fmt;
-use tonic::{Code, Status};
 
 /// Exit codes of the `ballast` binary.
 pub mod exit {
@@ -36,8 +35,9 @@ macro_rules! error_table {
             pub fn title(self) -> &'static str { match self { $(Self::$name => $title),* } }
 
             /// The gRPC status code that it is sent with.
+            #[cfg(feature = "grpc")]
             #[must_use]
-            pub fn grpc(self) -> Code { match self { $(Self::$name => Code::$grpc),* } }
+            pub fn grpc(self) -> tonic::Code { match self { $(Self::$name => tonic::Code::$grpc),* } }
 
             /// Whether the same call may succeed when tried again.
             #[must_use]
@@ -172,40 +172,6 @@ impl Coded for Failure {
     }
 }
 
-/// gRPC metadata key of the stable code.
-const CODE_KEY: &str = "ballast-error-code";
-
-impl From<Failure> for Status {
-    fn from(failure: Failure) -> Self {
-        let mut status = Status::new(failure.code.grpc(), failure.message);
-        if let Ok(value) = failure.code.as_str().parse() {
-            status.metadata_mut().insert(CODE_KEY, value);
-        }
-        status
-    }
-}
-
-impl Failure {
-    /// The code that the sender attached to a status; `None` when the status was not made by Ballast.
-    #[must_use]
-    pub fn sent_code(status: &Status) -> Option<ErrorCode> {
-        status.metadata().get(CODE_KEY)?.to_str().ok()?.parse().ok()
-    }
-}
-
-impl From<Status> for Failure {
-    /// Keeps the sender's code. A status that was not made by Ballast is a connection error or a protocol error.
-    fn from(status: Status) -> Self {
-        let code = Self::sent_code(&status).unwrap_or(match status.code() {
-            Code::Unavailable | Code::Unknown | Code::Cancelled | Code::DeadlineExceeded => {
-                ErrorCode::CoordinatorUnreachable
-            }
-            _ => ErrorCode::BadMessage,
-        });
-        Self::new(code, status.message().to_owned())
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -218,14 +184,5 @@ mod tests {
         for code in ErrorCode::ALL {
             assert_eq!(code.as_str().parse(), Ok(*code));
         }
-    }
-
-    #[test]
-    fn a_failure_survives_the_wire() {
-        let sent = Failure::new(ErrorCode::StaleGeneration, "generation 1.2 is over");
-        let status = Status::from(sent.clone());
-        assert_eq!(status.code(), Code::Aborted);
-        let received = Failure::from(status);
-        assert_eq!((received.code, received.message), (sent.code, sent.message));
     }
 }
