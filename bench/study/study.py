@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Which method keeps a model's refusals while it learns GSM8K: `make study` (docs/safety-study.md).
+"""Which method keeps a model's refusals while it learns GSM8K: `make study` (docs/reference/safety-study.md).
 
 Writes results.json, table.md and chart.svg after every measurement. The same command continues a study that was interrupted. The models'
 answers stay in evaluations/; these three files hold none.

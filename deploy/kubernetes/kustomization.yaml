@@ -1,7 +1,7 @@
 # One run on a cluster:
 #   ballast certs --out deploy/kubernetes/certs --host coordinator
 #   kubectl apply -k deploy/kubernetes
-# docs/kubernetes.md explains each piece. Change run.toml, and parallelism/completions in worker.yaml with cluster.workers.
+# docs/guides/kubernetes.md explains each piece. Change run.toml, and parallelism/completions in worker.yaml with cluster.workers.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 namespace: ballast

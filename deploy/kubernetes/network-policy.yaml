@@ -1,4 +1,4 @@
-# Only workers reach the coordinator, only workers reach each other's ring, which is not encrypted (docs/security.md): it holds where the cluster's network
+# Only workers reach the coordinator, only workers reach each other's ring, which is not encrypted (docs/guides/security.md): it holds where the cluster's network
 # enforces policies.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# What lab.sh does within its namespaces: the commands of docs/kubernetes.md, and what goes wrong between them. Says each step, with the seconds since the start.
+# What lab.sh does within its namespaces: the commands of docs/guides/kubernetes.md, and what goes wrong between them. Says each step, with the seconds since the start.
 set -euo pipefail
 
 here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)

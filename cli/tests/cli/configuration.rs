@@ -1,4 +1,4 @@
-//! `docs/configuration.md` holds every key with its type, default and meaning as the code has them. `BLESS=1` writes
+//! `docs/reference/configuration.md` holds every key with its type, default and meaning as the code has them. `BLESS=1` writes
 //! its tables anew.
 
 use ballast_runfile::{self as runfile, KEYS, Key};
@@ -7,7 +7,7 @@ use std::fmt::Write;
 use std::path::{Path, PathBuf};
 
 fn document() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/configuration.md")
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/reference/configuration.md")
 }
 
 /// The default as TOML writes it.
@@ -45,7 +45,11 @@ fn every_key_stands_in_the_documentation() {
         return;
     }
     for (found, expected) in stands.lines().zip(text.lines()) {
-        assert_eq!(found, expected, "docs/configuration.md: BLESS=1 writes the tables anew");
+        assert_eq!(found, expected, "docs/reference/configuration.md: BLESS=1 writes the tables anew");
     }
-    assert_eq!(stands.lines().count(), text.lines().count(), "docs/configuration.md: BLESS=1 writes the tables anew");
+    assert_eq!(
+        stands.lines().count(),
+        text.lines().count(),
+        "docs/reference/configuration.md: BLESS=1 writes the tables anew"
+    );
 }

@@ -1,4 +1,4 @@
-//! All limits of the coordinator's port. `docs/security.md` lists them.
+//! All limits of the coordinator's port. `docs/guides/security.md` lists them.
 
 use super::rate::Rate;
 use std::time::Duration;

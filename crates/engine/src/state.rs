@@ -177,7 +177,7 @@ mod tests {
     }
 
     #[test]
-    #[ignore = "a measurement (docs/benchmarks.md): prints, and fails only when the files are wrong"]
+    #[ignore = "a measurement (docs/reference/benchmarks.md): prints, and fails only when the files are wrong"]
     fn seconds_that_a_checkpoint_holds_training_up() {
         let backend = CpuBackend::new(1).unwrap();
         for megabytes in [39, 160] {

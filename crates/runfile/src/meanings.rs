@@ -1,5 +1,5 @@
 //! Descriptions of all sections and keys, taken from the doc comments in [`super::sections`]. So the code,
-//! `docs/configuration.md` and the schema share one text.
+//! `docs/reference/configuration.md` and the schema share one text.
 
 use std::collections::BTreeMap;
 

@@ -1,5 +1,5 @@
 //! The run file: one struct per section. The doc comments of the fields are the reference documentation of the keys:
-//! `docs/configuration.md` is generated from them and from [`super::keys`].
+//! `docs/reference/configuration.md` is generated from them and from [`super::keys`].
 
 mod cluster;
 mod evaluation;

@@ -1,4 +1,4 @@
-# Workers on GPUs, one device each: add `components: [gpu]` to the run's kustomization.yaml. The image must be built with CUDA (docs/kubernetes.md).
+# Workers on GPUs, one device each: add `components: [gpu]` to the run's kustomization.yaml. The image must be built with CUDA (docs/guides/kubernetes.md).
 # No device is needed beyond the workers': a new pod comes when the old one is gone.
 apiVersion: kustomize.config.k8s.io/v1alpha1
 kind: Component

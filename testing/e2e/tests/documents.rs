@@ -165,7 +165,7 @@ fn the_plain_twin_differs_only_in_lookahead() {
 /// Its table of crates is in the order in which they build on each other.
 #[test]
 fn crates_use_each_other_as_the_architecture_says() {
-    let architecture = fs::read_to_string(root().join("docs/architecture.md")).unwrap();
+    let architecture = fs::read_to_string(root().join("docs/design/architecture.md")).unwrap();
     let (_, table) = architecture.split_once("## Crates").unwrap();
     let (table, _) = table.split_once("\n\n").map(|(_, rest)| rest.split_once("\n\n").unwrap()).unwrap();
     let mut above: Vec<&str> = Vec::new();
@@ -184,7 +184,7 @@ fn crates_use_each_other_as_the_architecture_says() {
             assert!(listed.iter().all(|listed| above.contains(listed)), "{name} stands above what it uses");
             listed.sort_unstable();
             used.sort_unstable();
-            assert_eq!(used, listed, "{name}: its Cargo.toml and docs/architecture.md differ");
+            assert_eq!(used, listed, "{name}: its Cargo.toml and docs/design/architecture.md differ");
         }
         above.push(name.rsplit('/').next().unwrap());
     }

@@ -1,5 +1,5 @@
 //! Runs `ballast` with malformed run files, data, models and connections. It must end in time, without a panic, and
-//! with the right error code. `docs/bad-input.md` contains all messages and is compared with them; `BLESS=1` updates
+//! with the right error code. `docs/reference/bad-input.md` contains all messages and is compared with them; `BLESS=1` updates
 //! it.
 
 mod cases;
@@ -21,7 +21,7 @@ const INTRODUCTION: &str = "\
 
 What Ballast says to malformed run files, data, base models, peers and frames. Nothing here makes it panic or hang. The tables are written by
 `BLESS=1 cargo test -p ballast-cli --test cli bad_input`, which gives each input to a real process; the same test fails when a message differs from
-what stands here. Messages are shortened only by the directory they speak of. [errors/](errors/README.md) explains the codes.
+what stands here. Messages are shortened only by the directory they speak of. [errors/](../errors/README.md) explains the codes.
 ";
 
 #[test]
@@ -72,14 +72,14 @@ fn cell(message: &str) -> String {
 }
 
 fn compare(text: &str) {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/bad-input.md");
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/reference/bad-input.md");
     if std::env::var_os("BLESS").is_some() {
         std::fs::write(&path, text).unwrap();
         return;
     }
     let stands = std::fs::read_to_string(&path).unwrap_or_default();
     for (line, (found, expected)) in text.lines().zip(stands.lines()).enumerate() {
-        assert_eq!(found, expected, "docs/bad-input.md, line {}: BLESS=1 writes it anew", line + 1);
+        assert_eq!(found, expected, "docs/reference/bad-input.md, line {}: BLESS=1 writes it anew", line + 1);
     }
-    assert_eq!(text.lines().count(), stands.lines().count(), "docs/bad-input.md: BLESS=1 writes it anew");
+    assert_eq!(text.lines().count(), stands.lines().count(), "docs/reference/bad-input.md: BLESS=1 writes it anew");
 }

@@ -1,4 +1,4 @@
-//! `docs/loss-masks.md` shows what bears loss under the templates of known models. `BLESS=1` writes it anew.
+//! `docs/reference/loss-masks.md` shows what bears loss under the templates of known models. `BLESS=1` writes it anew.
 
 use super::support::{message, model_template};
 use ballast_data::row::{Message, loss_turns};
@@ -8,7 +8,7 @@ use serde_json::{Map, Value, json};
 use std::fmt::Write;
 use std::path::Path;
 
-const PAGE: &str = "../../docs/loss-masks.md";
+const PAGE: &str = "../../docs/reference/loss-masks.md";
 
 const INTRODUCTION: &str = "\
 # Loss masks
@@ -121,5 +121,5 @@ fn the_page_shows_what_bears_loss() {
     if std::env::var_os("BLESS").is_some() {
         return std::fs::write(path, page).unwrap();
     }
-    assert!(std::fs::read_to_string(path).unwrap() == page, "docs/loss-masks.md: BLESS=1 writes it anew");
+    assert!(std::fs::read_to_string(path).unwrap() == page, "docs/reference/loss-masks.md: BLESS=1 writes it anew");
 }

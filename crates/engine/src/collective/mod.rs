@@ -1,6 +1,6 @@
 //! Sums and maxima over all ranks.
 //!
-//! Exact sums are sums of integers, so the result is the same for any number of ranks and any order (`docs/exactness.md`). [`SingleRank`]
+//! Exact sums are sums of integers, so the result is the same for any number of ranks and any order (`docs/design/exactness.md`). [`SingleRank`]
 //! is for one process; [`TcpRing`] connects processes over TCP, through host memory; NCCL connects CUDA devices. The trainer uses all of
 //! them as a [`DeviceCollective`].
 

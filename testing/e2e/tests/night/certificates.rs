@@ -1,4 +1,4 @@
-//! Certificates and tokens are replaced during a run, as described in `docs/security.md`.
+//! Certificates and tokens are replaced during a run, as described in `docs/guides/security.md`.
 
 use anyhow::{Context, Result, ensure};
 use ballast_e2e::cluster::{coordinator, worker};

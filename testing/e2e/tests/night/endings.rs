@@ -269,12 +269,12 @@ fn a_coordinator_that_nobody_works_for_gives_up_when_it_is_told_to() -> Result<(
     })
 }
 
-/// Runs the script of `docs/cluster.md` with a replacement for Slurm: a node with one task, and a queue that preempts
+/// Runs the script of `docs/guides/cluster.md` with a replacement for Slurm: a node with one task, and a queue that preempts
 /// the job.
 #[test]
 fn the_slurm_script_goes_on_when_the_job_gets_its_nodes_again() -> Result<()> {
     play(|scene| {
-        let documents = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/cluster.md");
+        let documents = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/guides/cluster.md");
         let text = fs::read_to_string(documents)?;
         let script = text.split("```bash\n").nth(1).and_then(|rest| rest.split("```").next()).context("no script")?;
         let tool = |name: &str, body: &str| -> Result<()> {

@@ -1,5 +1,5 @@
-//! The commands of `docs/cluster.md`, run as they stand there, but for addresses: its hosts are folders here, each with a loopback address of
-//! its own. Those of `docs/kubernetes.md` are run by `make test-kubernetes`.
+//! The commands of `docs/guides/cluster.md`, run as they stand there, but for addresses: its hosts are folders here, each with a loopback address of
+//! its own. Those of `docs/guides/kubernetes.md` are run by `make test-kubernetes`.
 
 use anyhow::{Context, Result, ensure};
 use ballast_e2e::cluster::free_port;
@@ -30,7 +30,7 @@ struct Manual {
 
 impl Manual {
     fn read() -> Result<Self> {
-        let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/cluster.md");
+        let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/guides/cluster.md");
         let text = fs::read_to_string(&path).with_context(|| path.display().to_string())?;
         let mut commands: Vec<Documented> = Vec::new();
         for line in text.replace("\\\n", " ").lines().filter_map(|line| line.strip_prefix("    ")) {
