@@ -7,7 +7,8 @@ use super::layers::{self, Origin, Setting};
 use super::sections::RunFile;
 use super::words::{LookAheadMode, Objective};
 use super::{keys, rules};
-use config::{Config, Map, Source, ValueKind};
+use config::Config;
+use serde::Deserialize;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use toml::Value;
@@ -17,7 +18,7 @@ use toml::Value;
 pub struct Resolved {
     /// The values. `run.name` and `run.dir` are set; paths are absolute or relative to the working directory.
     pub run: RunFile,
-    /// Origin of every key's value.
+    /// Origin of every value that is not the default.
     pub origins: BTreeMap<&'static str, Origin>,
     /// The run file.
     pub path: PathBuf,
@@ -44,35 +45,33 @@ pub fn load(path: &Path, overrides: &[(String, String)], env: &[(String, String)
     let directory = path.parent().unwrap_or(Path::new(""));
     let mut file = layers::from_file(path, &text)?;
     file.iter_mut().for_each(|setting| resolve_paths(setting, directory));
-    resolve(path, [file, layers::from_environment(env)?, layers::from_overrides(overrides)?])
-}
-
-/// Merges the settings, later ones over earlier ones, derives missing values, and checks the rules.
-pub(super) fn resolve(path: &Path, layers: [Vec<Setting>; 3]) -> Result<Resolved, ConfigError> {
-    let mut origins: BTreeMap<_, _> = keys::KEYS.iter().map(|key| (key.name, Origin::Default)).collect();
-    for setting in layers.iter().flatten() {
-        check_datasets(setting)?;
-        origins.insert(setting.key.name, setting.origin.clone());
-    }
+    let settings = [file, layers::from_environment(env)?, layers::from_overrides(overrides)?].concat();
+    settings.iter().try_for_each(check_datasets)?;
+    let origins = settings.iter().map(|setting| (setting.key.name, setting.origin.clone())).collect();
     require(path, &origins)?;
-    // The value of the last layer replaces earlier ones completely; tables are not merged.
-    let settings: BTreeMap<_, _> = layers.into_iter().flatten().map(|setting| (setting.key.name, setting)).collect();
-    let builder = Config::builder().add_source(Layer(settings.into_values().collect()));
     // This cannot fail, because every value has been checked; a test compares the checks with the types.
-    let mut run: RunFile = builder.build().and_then(Config::try_deserialize).map_err(|error| {
-        let reason = error.to_string();
-        ConfigError::Unreadable { path: path.to_owned(), reason }
-    })?;
+    let mut run = merge(settings)
+        .map_err(|error| ConfigError::Unreadable { path: path.to_owned(), reason: error.to_string() })?;
     name_run(&mut run, path)?;
     locate_model(&mut run);
     locate_template(&mut run);
     // A prefix before the answer would take the place of the first tokens, which constrained SFT protects. DPO allows no LookAhead.
-    if run.train.objective != Objective::Sft && origins.get("lookahead.mode") == Some(&Origin::Default) {
+    if run.train.objective != Objective::Sft && !origins.contains_key("lookahead.mode") {
         run.lookahead.mode = LookAheadMode::Off;
     }
     let resolved = Resolved { run, origins, path: path.to_owned() };
     rules::check(&resolved)?;
     Ok(resolved)
+}
+
+/// Lays the settings over the defaults, later ones over earlier ones. They are overrides to `config`, not sources: it
+/// merges the tables of sources, and a later `data.template_args` must replace an earlier one.
+fn merge(settings: Vec<Setting>) -> Result<RunFile, config::ConfigError> {
+    let builder = settings.into_iter().try_fold(Config::builder(), |builder, Setting { key, value, .. }| {
+        let value = config::Value::deserialize(value).map_err(|error| config::ConfigError::Foreign(error.into()))?;
+        builder.set_override(key.name, value)
+    });
+    builder?.build()?.try_deserialize()
 }
 
 /// Checks the names of data sets on the hub. Earlier it is not known which sources are local paths.
@@ -97,7 +96,7 @@ fn check_datasets(setting: &Setting) -> Result<(), ConfigError> {
 /// Checks that all required keys are set.
 fn require(path: &Path, origins: &BTreeMap<&'static str, Origin>) -> Result<(), ConfigError> {
     for name in ["model.source", "data.train"] {
-        if origins.get(name) == Some(&Origin::Default) {
+        if !origins.contains_key(name) {
             let allowed = keys::find(name).map(|key| key.kind.allowed()).unwrap_or_default();
             return Err(ConfigError::Missing { key: name, path: path.to_owned(), allowed });
         }
@@ -169,42 +168,5 @@ fn resolve_paths(setting: &mut Setting, directory: &Path) {
             }
         }
         _ => {}
-    }
-}
-
-/// Settings as a source for the `config` crate.
-#[derive(Clone, Debug)]
-struct Layer(Vec<Setting>);
-
-impl Source for Layer {
-    fn clone_into_box(&self) -> Box<dyn Source + Send + Sync> {
-        Box::new(self.clone())
-    }
-
-    fn collect(&self) -> Result<Map<String, config::Value>, config::ConfigError> {
-        let entry = |setting: &Setting| {
-            let origin = setting.origin.to_string();
-            (setting.key.name.to_owned(), config::Value::new(Some(&origin), kind(&setting.value)))
-        };
-        Ok(self.0.iter().map(entry).collect())
-    }
-}
-
-/// Converts a checked value to the types of the `config` crate. It has no dates, which only template variables can
-/// hold, so they become text.
-fn kind(value: &Value) -> ValueKind {
-    match value {
-        Value::Boolean(boolean) => ValueKind::Boolean(*boolean),
-        Value::Integer(integer) => ValueKind::I64(*integer),
-        Value::Float(float) => ValueKind::Float(*float),
-        Value::String(text) => ValueKind::String(text.clone()),
-        Value::Array(items) => {
-            ValueKind::Array(items.iter().map(|item| config::Value::new(None, kind(item))).collect())
-        }
-        Value::Table(entries) => {
-            let entry = |(name, value): (&String, &Value)| (name.clone(), config::Value::new(None, kind(value)));
-            ValueKind::Table(entries.iter().map(entry).collect())
-        }
-        Value::Datetime(datetime) => ValueKind::String(datetime.to_string()),
     }
 }

@@ -55,6 +55,14 @@ fn later_layers_win_and_origins_are_kept() {
 }
 
 #[test]
+fn a_later_table_replaces_an_earlier_one_and_its_dates_are_text() {
+    let text = format!("{SMALLEST}template_args = {{ a = 1, b = 2 }}\n");
+    let resolved = load_text(text, &[("data.template_args", "{ b = [true, 0.5], Day = 2024-07-26 }")], &[]).unwrap();
+    let variables = serde_json::Value::Object(resolved.run.data.template_args);
+    assert_eq!(variables, serde_json::json!({"b": [true, 0.5], "Day": "2024-07-26"}));
+}
+
+#[test]
 fn a_section_within_a_section_can_be_written_in_every_way() {
     let prompts = "[safety]\nprompts = 'p'\n";
     for judge in
