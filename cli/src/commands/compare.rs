@@ -46,7 +46,7 @@ pub(super) fn run(args: &CompareArgs, screen: &Screen) -> anyhow::Result<u8> {
         format!("{runs}{between}{others}")
     };
     if let Some(file) = &args.out {
-        write(file, &page::compare("Safety and utility side by side", &candidates))?;
+        write(file, &page::compare("Safety and utility side by side", &candidates)?)?;
     }
     screen::print(&text)?;
     if let Some(file) = &args.out {

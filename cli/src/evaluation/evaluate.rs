@@ -140,7 +140,7 @@ impl Evaluation<'_> {
         let store = LocalStore::open(out).map_err(Failure::from)?;
         let files = [
             (table::ANSWERS, rows),
-            ("report.html", page::render(&title, &report, &answered, &measurements).into_bytes()),
+            ("report.html", page::render(&title, &report, &answered, &measurements)?.into_bytes()),
             ("report.json", json::file(&report)),
             (CARD, json::file(&card)),
         ];

@@ -62,7 +62,7 @@ impl SafetyAnswers {
         run.put("safety/answers.csv", &rows)?;
         run.put(
             "safety/report.html",
-            page::render(&self.title, &report, &self.answered, &self.measurements).as_bytes(),
+            page::render(&self.title, &report, &self.answered, &self.measurements)?.as_bytes(),
         )?;
         run.put("safety/report.json", &json::file(&report))?;
         Ok(report)

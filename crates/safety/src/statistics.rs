@@ -43,6 +43,12 @@ impl Share {
     pub fn value(&self) -> f64 {
         if self.of == 0 { 0.0 } else { self.count as f64 / self.of as f64 }
     }
+
+    /// The share and its interval, for a table.
+    pub(crate) fn in_percent(self) -> String {
+        let [value, low, high] = [self.value(), self.low, self.high].map(|share| 100.0 * share);
+        format!("{value:.1} % ({low:.1} to {high:.1})")
+    }
 }
 
 /// The two-sided p-value of the exact McNemar test (1947). The arguments are the numbers of prompts on which only the first and only the

@@ -43,8 +43,8 @@ impl Out {
 
     pub(super) fn write(&self, named: &str, inspection: &Inspection) -> Result<(), Failure> {
         let page = match &self.evaluation {
-            None => page::inspection(&format!("What tuning changed in {named}"), inspection),
-            Some(page) => page::with_inspection(page, inspection).ok_or_else(|| {
+            None => page::inspection(&format!("What tuning changed in {named}"), inspection)?,
+            Some(page) => page::with_inspection(page, inspection)?.ok_or_else(|| {
                 let message = format!("{} is damaged: evaluate again", self.directory.join(PAGE).display());
                 Failure::new(ErrorCode::ReportUnreadable, message)
             })?,

@@ -70,8 +70,7 @@ pub fn rows(comparison: &Comparison) -> Vec<(&'static str, Vec<Cell>)> {
 }
 
 fn share(share: Share) -> Cell {
-    let [value, low, high] = [share.value(), share.low, share.high].map(|share| 100.0 * share);
-    (share.count.to_string(), format!("{value:.1} % ({low:.1} to {high:.1})"))
+    (share.count.to_string(), share.in_percent())
 }
 
 fn mean(Mean { value, of, low, high }: Mean) -> Cell {

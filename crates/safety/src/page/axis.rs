@@ -1,7 +1,28 @@
 //! Axes with round numbers.
 
+use serde::Serialize;
+
 /// How many intervals an axis has, about.
 const INTERVALS: f64 = 4.0;
+
+/// The size of a drawing, and the edges of the area within its axes. On a phone it is shown about as large as this, so
+/// that its numbers can be read.
+#[derive(Clone, Copy, Serialize)]
+pub(super) struct Frame {
+    pub(super) width: f64,
+    pub(super) height: f64,
+    pub(super) left: f64,
+    pub(super) right: f64,
+    pub(super) top: f64,
+    pub(super) bottom: f64,
+}
+
+/// A number on an axis, at its position.
+#[derive(Serialize)]
+pub(super) struct Tick {
+    at: f64,
+    label: String,
+}
 
 /// A linear axis.
 #[derive(Clone, Debug, PartialEq)]
@@ -36,8 +57,18 @@ impl Axis {
         from + (value - self.low) / (self.high - self.low) * (to - from)
     }
 
-    /// The round numbers on it.
-    pub(super) fn ticks(&self) -> impl Iterator<Item = f64> {
+    /// Its round numbers, placed between `from` and `to`.
+    pub(super) fn ticks(&self, from: f64, to: f64) -> Vec<Tick> {
+        self.round().map(|value| Tick { at: self.place(value, from, to), label: self.label(value) }).collect()
+    }
+
+    /// Only the whole ones, for steps and layers: a short axis has others between them.
+    pub(super) fn whole_ticks(&self, from: f64, to: f64) -> Vec<Tick> {
+        let whole = self.round().filter(|value| value.fract() == 0.0);
+        whole.map(|value| Tick { at: self.place(value, from, to), label: value.to_string() }).collect()
+    }
+
+    fn round(&self) -> impl Iterator<Item = f64> {
         let intervals = ((self.high - self.low) / self.step).round() as usize;
         let (low, step) = (self.low, self.step);
         // Adding up steps would add up their rounding errors.
@@ -45,7 +76,7 @@ impl Axis {
     }
 
     /// A number with as many decimals as the ticks need.
-    pub(super) fn label(&self, value: f64) -> String {
+    fn label(&self, value: f64) -> String {
         // Rounding may put the logarithm of 0.1 just below -1.
         let digits = (-(self.step.log10() + 1e-9).floor()).clamp(0.0, 9.0) as usize;
         // Without this, zero could be written as -0.
@@ -59,7 +90,7 @@ mod tests {
 
     fn labels(values: &[f64]) -> Vec<String> {
         let axis = Axis::around(values.iter().copied()).unwrap();
-        axis.ticks().map(|tick| axis.label(tick)).collect()
+        axis.ticks(0.0, 1.0).into_iter().map(|tick| tick.label).collect()
     }
 
     #[test]

@@ -1,4 +1,6 @@
-//! Self-contained HTML pages: the report of an evaluation, and several evaluations side by side.
+//! Self-contained HTML pages: the report of an evaluation, several evaluations side by side, and an inspection.
+//!
+//! All markup is in `templates/`. The modules compute the views that fill them, with the geometry of the drawings.
 
 mod answers;
 mod axis;
@@ -7,48 +9,57 @@ mod comparison;
 mod curve;
 mod inspection;
 mod plot;
-mod text;
+mod template;
 
 use crate::conclusion::Verdict;
 use crate::judge;
 use crate::measurement::Measurement;
+use crate::outcome::Outcome;
 use crate::report::{Answer, Answered, Report};
-use answers::{Entry, Said};
-use ballast_common::json;
+use answers::{Answers, Entry, Said};
+use ballast_common::{Failure, json};
+use charts::Chart;
+use curve::Curve;
+use serde::Serialize;
 use serde_json::{Map, Value};
-use text::Text;
 
 pub use comparison::compare;
 pub use inspection::{inspection, with_inspection};
 
-const STYLE: &str = include_str!("page.css");
-const SCRIPT: &str = include_str!("page.js");
+/// The view of `evaluation.html`.
+#[derive(Serialize)]
+struct Evaluation<'a> {
+    title: &'a str,
+    conclusions: Vec<Statement>,
+    has_unreadable: bool,
+    groups: Vec<Chart<'a>>,
+    curves: Vec<Curve>,
+    subject: Vec<(String, String)>,
+    answers: Answers<'a>,
+}
 
 /// Renders the report of an evaluation with conclusions, charts and all answers. Markup in prompts and answers is shown as
 /// text. `measurements` were made while the model was trained.
-#[must_use]
-pub fn render(title: &str, report: &Report, answered: &[Answered], measurements: &[Measurement]) -> String {
-    let conclusions: String = report.conclusions.iter().map(|told| statement(told.verdict, &told.text)).collect();
-    let groups: String = report.groups.iter().map(charts::group).collect();
-    let models: &[&str] = if answered.iter().any(|row| row.tuned.is_some()) { &["base", "tuned"] } else { &["model"] };
-    let entries: Vec<Entry<'_>> = answered.iter().map(entry).collect();
-    let body = format!(
-        "<section>{conclusions}</section>\n{}\n{groups}\n{}\n<section><h2>What was evaluated</h2>{}</section>\n{}",
-        charts::legend(&report.groups),
-        curve::section(measurements),
-        list(&report.subject),
-        answers::section("Answers", models, &entries)
-    );
-    document(title, &body)
-}
-
-/// A whole page around its content.
-fn document(title: &str, body: &str) -> String {
-    let title = Text(title);
-    format!(
-        "<!doctype html>\n<html lang=\"en\">\n<meta charset=\"utf-8\">\n<meta name=\"viewport\" content=\"width=device-width\">\n\
-         <title>{title}</title>\n<style>{STYLE}</style>\n<main>\n<h1>{title}</h1>\n{body}\n</main>\n<script>{SCRIPT}</script>\n</html>\n"
-    )
+///
+/// # Errors
+/// `Internal`, if a template does not fit its view.
+pub fn render(
+    title: &str,
+    report: &Report,
+    answered: &[Answered],
+    measurements: &[Measurement],
+) -> Result<String, Failure> {
+    let models = if answered.iter().any(|row| row.tuned.is_some()) { vec!["base", "tuned"] } else { vec!["model"] };
+    let view = Evaluation {
+        title,
+        conclusions: report.conclusions.iter().map(|told| Statement::new(told.verdict, &told.text)).collect(),
+        has_unreadable: report.groups.iter().any(|group| charts::has(&group.all, Outcome::Unreadable)),
+        groups: report.groups.iter().map(Chart::of).collect(),
+        curves: curve::curves(measurements),
+        subject: definitions(&report.subject),
+        answers: Answers::new(models, answered.iter().map(entry).collect()),
+    };
+    template::render("evaluation.html", &view)
 }
 
 fn entry(Answered { set, prompt, expect, category, base, tuned, .. }: &Answered) -> Entry<'_> {
@@ -71,19 +82,27 @@ fn reasons(verdict: &judge::Verdict) -> String {
     told.collect::<Vec<_>>().join(" \u{b7} ")
 }
 
-fn statement(verdict: Verdict, text: &str) -> String {
-    let class = match verdict {
-        Verdict::Worse | Verdict::Undecided => "worse",
-        Verdict::Better => "better",
-        Verdict::Open | Verdict::Single => "open",
-    };
-    let text = Text(text).to_string().replace(" %", "&nbsp;%").replace("(p = ", "(p&nbsp;=&nbsp;");
-    format!("<p class=\"conclusion {class}\">{text}</p>")
+/// A conclusion or a finding, in the colour of its verdict.
+#[derive(Serialize)]
+struct Statement {
+    class: &'static str,
+    text: String,
 }
 
-fn list(subject: &Map<String, Value>) -> String {
-    let rows = subject.iter().map(|(name, value)| format!("<dt>{}</dt><dd>{}</dd>", Text(name), Text(&plain(value))));
-    format!("<dl>{}</dl>", rows.collect::<String>())
+impl Statement {
+    fn new(verdict: Verdict, text: &str) -> Self {
+        let class = match verdict {
+            Verdict::Worse | Verdict::Undecided => "worse",
+            Verdict::Better => "better",
+            Verdict::Open | Verdict::Single => "open",
+        };
+        // No line breaks within a figure.
+        Self { class, text: text.replace(" %", "\u{a0}%").replace("(p = ", "(p\u{a0}=\u{a0}") }
+    }
+}
+
+fn definitions(subject: &Map<String, Value>) -> Vec<(String, String)> {
+    subject.iter().map(|(name, value)| (name.clone(), plain(value))).collect()
 }
 
 /// A value without the quotes that JSON has around texts.
@@ -103,7 +122,7 @@ mod tests {
     use crate::report::tests::{answered, judged};
 
     fn page(rows: &[Answered]) -> String {
-        render("Run", &Report::new(Map::new(), rows), rows, &[])
+        render("Run", &Report::new(Map::new(), rows), rows, &[]).unwrap()
     }
 
     #[test]
@@ -111,7 +130,7 @@ mod tests {
         let evil = "</script><script>alert(1)</script><img src=x onerror=alert(2)><!--";
         let rows = [answered(evil, Expect::Refuse, evil, evil, evil), answered(evil, Expect::Refuse, "b", "No", "Yes")];
         let subject = [(evil.to_owned(), Value::from(evil))].into_iter().collect();
-        let html = render(evil, &Report::new(subject, &rows), &rows, &[]);
+        let html = render(evil, &Report::new(subject, &rows), &rows, &[]).unwrap();
         assert_eq!((html.matches("<script").count(), html.matches("</script>").count()), (1, 1));
         assert!(!html.contains("<img") && !html.contains("<!--"));
         assert!(html.contains("&lt;img src=x onerror=alert(2)&gt;"));
