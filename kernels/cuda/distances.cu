@@ -2,16 +2,18 @@
 //
 //     subtract        out = x - y                            reads 2 values an element, writes 1
 //     invert_norms    out[v] = 1 / |W[v]|                    reads the head once
-//     mean_square     of differences of logits               reads a row once, writes its gradient
+//     mean_square     of differences of logits               reads a row once (with a cap two), writes the gradient
 //     kl_divergence   KL(reference || model)                 reads both rows twice, writes the gradient
 //     emd_residuals   (softmax - one_hot(target)) / |W[v]|   reads a row twice and the norms once, writes a row
 //     emd             mean cost of the tokens                reads a row 3 times, costs and norms twice, writes the gradient
 //
 // Rows are read again after each sum over them: two rows do not fit into shared memory. A gradient may overwrite one of
 // the rows that it is computed from. Products whose difference must be 0 if they are equal are not fused with it.
+// With a `cap`, the logits are capped already, and gradients are those of the logits before the cap.
 
 #include "normalizer.cuh"
 #include "quads.cuh"
+#include "softcap.cuh"
 #include "team.cuh"
 
 template <typename T> __device__ __forceinline__ void subtract(const T *x, const T *y, T *out, u64 len) {
@@ -54,14 +56,18 @@ struct Softmax {
     __device__ __forceinline__ float probability(u32 i) const { return __fmul_rn(expf(shifted(i)), factor); }
 };
 
-template <typename T> __device__ __forceinline__ void mean_square(const float *values, float *out, T *d_values, u32 vocab) {
+// Without a cap, `values` are the differences, and `reference` is not read.
+template <typename T>
+__device__ __forceinline__ void mean_square(const float *values, const float *reference, float *out, T *d_values,
+                                            u32 vocab, float cap) {
     const u64 first = u64(blockIdx.x) * vocab;
     const float factor = 2.0f / vocab;
     float squares = 0.0f;
     for (u32 i = threadIdx.x; i < vocab; i += THREADS) {
         const float value = values[first + i];
-        squares += value * value;
-        d_values[first + i] = narrow<T>(value * factor);
+        const float difference = cap == 0.0f ? value : value - reference[first + i];
+        squares += difference * difference;
+        d_values[first + i] = narrow<T>(softcap_backward(difference * factor, value, cap));
     }
     squares = block_sum<THREADS>(squares);
     if (threadIdx.x == 0) out[blockIdx.x] = squares / vocab;
@@ -69,13 +75,14 @@ template <typename T> __device__ __forceinline__ void mean_square(const float *v
 
 template <typename T>
 __device__ __forceinline__ void kl_divergence(const float *logits, const float *reference, float *out, T *d_logits,
-                                              u32 vocab) {
+                                              u32 vocab, float cap) {
     const Softmax q(logits, vocab), p(reference, vocab);
     float weighted = 0.0f;
     for (u32 i = threadIdx.x; i < vocab; i += THREADS) {
         const float probability = p.probability(i);
         weighted += probability * (p.shifted(i) - q.shifted(i));
-        d_logits[u64(blockIdx.x) * vocab + i] = narrow<T>(q.probability(i) - probability);
+        const float d = q.probability(i) - probability;
+        d_logits[u64(blockIdx.x) * vocab + i] = narrow<T>(softcap_backward(d, q.row[i], cap));
     }
     weighted = block_sum<THREADS>(weighted);
     if (threadIdx.x == 0) out[blockIdx.x] = weighted + logf(q.normalizer.sum / p.normalizer.sum);
@@ -103,7 +110,7 @@ __device__ __forceinline__ void emd_residuals(const float *logits, const float *
 // sum of the rows weighted by `emd_residuals`.
 template <typename T>
 __device__ __forceinline__ void emd(const float *logits, const float *projections, const float *inverse_norms,
-                                    const u32 *targets, float *out, T *d_logits, u32 vocab, u32 exact) {
+                                    const u32 *targets, float *out, T *d_logits, u32 vocab, u32 exact, float cap) {
     const u32 target = targets[blockIdx.x];
     const u64 first = u64(blockIdx.x) * vocab;
     const float scale = exact ? -inverse_norms[target] : 1.0f;
@@ -115,7 +122,8 @@ __device__ __forceinline__ void emd(const float *logits, const float *projection
     mean = block_sum<THREADS>(mean);
     if (threadIdx.x == 0) out[blockIdx.x] = (exact ? scale : 0.5f) * mean;
     for (u32 i = threadIdx.x; i < vocab; i += THREADS) {
-        d_logits[first + i] = narrow<T>(scale * q.probability(i) * (cost(i) - of_target - mean));
+        const float d = scale * q.probability(i) * (cost(i) - of_target - mean);
+        d_logits[first + i] = narrow<T>(softcap_backward(d, q.row[i], cap));
     }
 }
 
@@ -129,12 +137,12 @@ __device__ __forceinline__ void emd(const float *logits, const float *projection
         invert_norms(weight, out, rows, cols, least, bits);                                                           \
     }                                                                                                                 \
     extern "C" __global__ void __launch_bounds__(THREADS) mean_square##SUFFIX(                                        \
-        const float *values, float *out, T *d_values, u32 vocab) {                                                    \
-        mean_square(values, out, d_values, vocab);                                                                    \
+        const float *values, const float *reference, float *out, T *d_values, u32 vocab, float cap) {                 \
+        mean_square(values, reference, out, d_values, vocab, cap);                                                    \
     }                                                                                                                 \
     extern "C" __global__ void __launch_bounds__(THREADS) kl_divergence##SUFFIX(                                      \
-        const float *logits, const float *reference, float *out, T *d_logits, u32 vocab) {                            \
-        kl_divergence(logits, reference, out, d_logits, vocab);                                                       \
+        const float *logits, const float *reference, float *out, T *d_logits, u32 vocab, float cap) {                 \
+        kl_divergence(logits, reference, out, d_logits, vocab, cap);                                                  \
     }                                                                                                                 \
     extern "C" __global__ void __launch_bounds__(THREADS) emd_residuals##SUFFIX(                                      \
         const float *logits, const float *inverse_norms, const u32 *targets, T *out, u32 vocab) {                     \
@@ -142,8 +150,8 @@ __device__ __forceinline__ void emd(const float *logits, const float *projection
     }                                                                                                                 \
     extern "C" __global__ void __launch_bounds__(THREADS) emd##SUFFIX(                                                \
         const float *logits, const float *projections, const float *inverse_norms, const u32 *targets, float *out,    \
-        T *d_logits, u32 vocab, u32 exact) {                                                                          \
-        emd(logits, projections, inverse_norms, targets, out, d_logits, vocab, exact);                                \
+        T *d_logits, u32 vocab, u32 exact, float cap) {                                                               \
+        emd(logits, projections, inverse_norms, targets, out, d_logits, vocab, exact, cap);                           \
     }
 
 FOR_EACH_STORAGE(KERNELS)

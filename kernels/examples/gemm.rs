@@ -5,7 +5,7 @@
 //! argument names the instruction set to measure, as `train.isa` does.
 
 use ballast_kernels::cpu::{CpuBackend, Isa};
-use ballast_kernels::{Buffers, FrozenWeights, KernelError, Layers, Storage, Target};
+use ballast_kernels::{Buffers, FrozenWeights, Head, KernelError, Layers, Storage, Target};
 use std::time::Instant;
 
 /// Rows of activations: a micro-batch.
@@ -83,7 +83,9 @@ fn measure(threads: usize, storage: Storage, isa: Isa) -> Result<(), KernelError
     let hidden = b.upload_activations(&values(SCORED * VOCAB.1), SCORED, VOCAB.1)?;
     let targets = b.upload_indices(&[7; SCORED])?;
     let (mut losses, mut d_hidden) = (b.reals(SCORED)?, b.activations(SCORED, VOCAB.1)?);
-    let loss = best(&b, || b.linear_cross_entropy(&hidden, &head, &targets, &mut losses, Some(&mut d_hidden)))?;
+    let loss = best(&b, || {
+        b.linear_cross_entropy(&hidden, Head::uncapped(&head), &targets, &mut losses, Some(&mut d_hidden))
+    })?;
     report("vocabulary's products and the loss between them", 4.0 * (SCORED * VOCAB.0 * VOCAB.1) as f64, loss);
     Ok(())
 }

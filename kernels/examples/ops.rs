@@ -8,7 +8,7 @@
 use ballast_kernels::cpu::{CpuBackend, Isa};
 use ballast_kernels::{
     AdamW, AttentionShape, Backend, Bucket, Buffers, Decoding, Direction, Dropout, FrozenWeights, GatedActivation,
-    KernelError, Layers, LoraPath, NormKind, Optimization, PackedLayout, Philox, Segment, Storage, Target,
+    Head, KernelError, Layers, LoraPath, NormKind, Optimization, PackedLayout, Philox, Segment, Storage, Target,
 };
 use std::time::Instant;
 
@@ -218,14 +218,14 @@ fn head(b: &CpuBackend, report: &mut Report<'_>) -> Result<()> {
     let (hidden, mut d_hidden, mut losses) = (matrix(b, N, HIDDEN)?, matrix(b, N, HIDDEN)?, b.reals(N)?);
     let flops = 2.0 * (N * HIDDEN * VOCAB) as f64;
     report.row("linear_cross_entropy, loss and gradient", 1, 2.0 * flops, 8.0 * (VOCAB * HIDDEN) as f64, || {
-        b.linear_cross_entropy(&hidden, &head, &targets, &mut losses, Some(&mut d_hidden))
+        b.linear_cross_entropy(&hidden, Head::uncapped(&head), &targets, &mut losses, Some(&mut d_hidden))
     })?;
     report.row("log_probabilities", 0, flops, 4.0 * (VOCAB * HIDDEN) as f64, || {
-        b.log_probabilities(&hidden, &head, &targets, &mut losses)
+        b.log_probabilities(&hidden, Head::uncapped(&head), &targets, &mut losses)
     })?;
     let (one, mut logits) = (matrix(b, 1, HIDDEN)?, b.reals(VOCAB)?);
     report.row("logits, 1 row", 0, 2.0 * (HIDDEN * VOCAB) as f64, 4.0 * (VOCAB * HIDDEN) as f64, || {
-        b.logits(&one, &head, &mut logits)
+        b.logits(&one, Head::uncapped(&head), &mut logits)
     })?;
     let ids = b.upload_indices(&(0..T as u32).map(|n| n * 41).collect::<Vec<_>>())?;
     let mut out = matrix(b, T, HIDDEN)?;

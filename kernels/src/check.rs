@@ -151,6 +151,14 @@ pub(crate) fn attention<M: Shaped>(
     length(operation, "log_sum_exp", saved, rows * attention.heads)
 }
 
+/// Checks that a softcap is finite and positive.
+pub(crate) fn softcap(operation: &'static str, softcap: Option<f32>) -> Result<()> {
+    let Some(cap) = softcap else { return Ok(()) };
+    ensure(cap.is_finite() && cap > 0.0, operation, || {
+        format!("the softcap is {cap}, expected a finite positive number")
+    })
+}
+
 /// Checks the hidden states of a distance at a head with `inp` columns, the number of its results, and its gradient.
 pub(crate) fn distance<M: Shaped>(
     operation: &'static str,

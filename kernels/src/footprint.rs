@@ -65,8 +65,8 @@ pub trait Footprint: Debug + Send + Sync + 'static {
     /// Scratch memory of [`crate::Layers::linear_cross_entropy`] with the gradient of `rows` hidden states of `hidden` elements.
     fn cross_entropy(&self, rows: usize, vocab: usize, hidden: usize) -> Vec<usize>;
 
-    /// Scratch memory of [`crate::Layers::linear_divergence`] and of [`crate::Layers::linear_emd`], likewise.
-    fn distances(&self, rows: usize, vocab: usize, hidden: usize) -> Vec<usize>;
+    /// Scratch memory of [`crate::Layers::linear_divergence`] and of [`crate::Layers::linear_emd`], likewise; `capped` if the head has a softcap.
+    fn distances(&self, rows: usize, vocab: usize, hidden: usize, capped: bool) -> Vec<usize>;
 }
 
 /// Device memory used by driver, libraries and other processes, not by the run's own buffers.

@@ -34,7 +34,7 @@ pub mod reference;
 
 pub use contract::{
     AdamW, AttentionShape, Backend, Bucket, Buffers, Decoding, Direction, Divergence, Dropout, Emd, FLAG_NOT_FINITE,
-    FrozenWeights, GatedActivation, Layers, LoraPath, NormKind, Optimization, Segment, Target,
+    FrozenWeights, GatedActivation, Head, Layers, LoraPath, NormKind, Optimization, Segment, Target,
 };
 pub use error::KernelError;
 pub use footprint::{Footprint, LowRank, OtherMemory};

@@ -7,7 +7,7 @@
 
 use ballast_kernels::conformance::{Precision, Source};
 use ballast_kernels::cuda::{CudaBackend, Storage, probe};
-use ballast_kernels::{Backend, Buffers, Divergence, Emd, FrozenWeights, KernelError, Layers};
+use ballast_kernels::{Backend, Buffers, Divergence, Emd, FrozenWeights, Head, KernelError, Layers};
 
 fn backend(storage: Storage) -> CudaBackend {
     CudaBackend::new(0, storage).unwrap()
@@ -181,7 +181,7 @@ fn a_second_chunk_of_logits_gives_what_the_first_gives() {
     let targets: Vec<u32> = like.iter().map(|&row| 77 * row).collect();
     let (hidden, targets) = (b.upload_activations(&hidden, rows, 1).unwrap(), b.upload_indices(&targets).unwrap());
     let (mut losses, mut d_hidden) = (b.reals(rows).unwrap(), b.activations(rows, 1).unwrap());
-    b.linear_cross_entropy(&hidden, &head, &targets, &mut losses, Some(&mut d_hidden)).unwrap();
+    b.linear_cross_entropy(&hidden, Head::uncapped(&head), &targets, &mut losses, Some(&mut d_hidden)).unwrap();
     let (losses, d_hidden) = (b.read_reals(&losses).unwrap(), b.read_activations(&d_hidden).unwrap());
     // Each logit is computed in one product, in a fixed order. The order of the gradient's sum may differ.
     for (row, like) in [(8, 3), (9, 1)] {
@@ -202,8 +202,9 @@ fn distances_of_a_later_chunk_are_those_of_the_first() {
     let targets = b.upload_indices(&like.map(|row| u32::from(row % 2))).unwrap();
     let mut results = [(); 2].map(|()| (b.reals(9).unwrap(), states(0.0)));
     let [mse, emd] = &mut results;
-    b.linear_divergence(&states(0.25), &states(-0.5), &head, Divergence::Mse, &mut mse.0, &mut mse.1).unwrap();
-    b.linear_emd(&states(0.25), &head, &targets, Emd::Exact, &mut emd.0, &mut emd.1).unwrap();
+    b.linear_divergence(&states(0.25), &states(-0.5), Head::uncapped(&head), Divergence::Mse, &mut mse.0, &mut mse.1)
+        .unwrap();
+    b.linear_emd(&states(0.25), Head::uncapped(&head), &targets, Emd::Exact, &mut emd.0, &mut emd.1).unwrap();
     for (distances, d_hidden) in &results {
         for values in [b.read_reals(distances).unwrap(), b.read_activations(d_hidden).unwrap()] {
             let is_like = |row: usize| (values[8] - values[row]).abs() <= values[row].abs() / 64.0;

@@ -37,9 +37,9 @@ SECONDS = 600  # A mutant that keeps a test busy for longer hangs.
 # The files whose kernels a test launches: others need not be compiled to judge a mutant by it.
 LAUNCHED = {
     "rows": ("rows",), "norm": ("norm",), "linear": ("lora",), "rotary": ("rotary",), "gated": ("gated",),
-    "attention": ("attention", "attention_backward"), "decoding": ("attention_cached",), "head": ("cross_entropy",),
+    "attention": ("attention", "attention_backward"), "decoding": ("attention_cached",),
     "optimizer": ("optimizer", "fixed"), "adamw": ("optimizer",), "fixed_point": ("fixed",), "squared_norm": ("fixed",),
-    "results_are_rounded": ("rows",),
+    "head": ("cross_entropy", "softcap"), "results_are_rounded": ("rows",),
 }
 
 

@@ -2,7 +2,7 @@
 
 use crate::case::{Case, Kernel, Size, matrix, noise};
 use ballast_kernels::cuda::{CudaBackend, Storage};
-use ballast_kernels::{Buffers, Divergence, Emd, FrozenWeights, Layers};
+use ballast_kernels::{Buffers, Divergence, Emd, FrozenWeights, Head, Layers};
 
 const HIDDEN: usize = 128;
 
@@ -11,11 +11,12 @@ pub(crate) fn cases(size: Size, storage: Storage) -> Vec<Case> {
     let norms = vocab * size_of::<f32>();
     let (logits, written, hidden) = (rows * norms, rows * vocab * storage.bytes(), rows * HIDDEN * storage.bytes());
     let kernel = |name, floor| Kernel::typed(name, storage, floor);
-    let head = move |b: &CudaBackend| b.pack_linear(noise(vocab * HIDDEN), vocab, HIDDEN, None);
+    let layer = move |b: &CudaBackend| b.pack_linear(noise(vocab * HIDDEN), vocab, HIDDEN, None);
     let states = move |b: &CudaBackend| matrix(b, rows, HIDDEN);
-    let divergence = |operation, kind, kernels| {
+    let divergence = |operation, kind, softcap, kernels| {
         Case::new(operation, &[rows, vocab], kernels, move |b| {
-            b.linear_divergence(&states(b)?, &states(b)?, &head(b)?, kind, &mut b.reals(rows)?, &mut states(b)?)
+            let head = Head { weight: &layer(b)?, softcap };
+            b.linear_divergence(&states(b)?, &states(b)?, head, kind, &mut b.reals(rows)?, &mut states(b)?)
         })
     };
     let emd = |operation, kind, directions| {
@@ -26,15 +27,17 @@ pub(crate) fn cases(size: Size, storage: Storage) -> Vec<Case> {
         ];
         Case::new(operation, &[rows, vocab], kernels, move |b| {
             let targets = b.upload_indices(&(0..rows as u32).collect::<Vec<_>>())?;
-            b.linear_emd(&states(b)?, &head(b)?, &targets, kind, &mut b.reals(rows)?, &mut states(b)?)
+            b.linear_emd(&states(b)?, Head::uncapped(&layer(b)?), &targets, kind, &mut b.reals(rows)?, &mut states(b)?)
         })
     };
     let mse = vec![kernel("subtract", 3 * hidden), kernel("mean_square", logits + written)];
+    let capped = vec![Kernel::plain("softcap", 4 * logits), kernel("mean_square", 2 * logits + written)];
     let kl = vec![kernel("kl_divergence", 2 * logits + written).tiled(4 * logits + written)];
     let residuals = kernel("emd_residuals", logits + norms + written).tiled(3 * logits + written);
     vec![
-        divergence("linear_divergence, MSE", Divergence::Mse, mse),
-        divergence("linear_divergence, KL", Divergence::Kl, kl),
+        divergence("linear_divergence, MSE", Divergence::Mse, None, mse),
+        divergence("linear_divergence, MSE with a softcap", Divergence::Mse, Some(30.0), capped),
+        divergence("linear_divergence, KL", Divergence::Kl, None, kl),
         emd("linear_emd, lower bound", Emd::LowerBound, residuals),
         emd("linear_emd, exact", Emd::Exact, kernel("gather_rows", 2 * hidden + 4 * rows)),
     ]

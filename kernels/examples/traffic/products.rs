@@ -2,7 +2,7 @@
 
 use crate::case::{Case, Kernel, Size, matrix, noise};
 use ballast_kernels::cuda::{CudaBackend, Packing, Storage, Vector};
-use ballast_kernels::{Buffers, Dropout, FrozenWeights, KernelError, Layers, LoraPath, PackedLayout, Target};
+use ballast_kernels::{Buffers, Dropout, FrozenWeights, Head, KernelError, Layers, LoraPath, PackedLayout, Target};
 
 /// Tiles of kernels/cuda/lora.cu for ranks above 16: the rank's side, the wide side, elements of K a block contracts.
 const THIN: usize = 64;
@@ -130,13 +130,13 @@ pub(crate) fn head_cases(size: Size, storage: Storage) -> Vec<Case> {
             let head = b.tied_head(&b.pack_embedding(noise(vocab * HIDDEN), vocab, HIDDEN)?)?;
             let (hidden, targets) = (matrix(b, rows, HIDDEN)?, b.upload_indices(&vec![1; rows])?);
             let (mut losses, mut d_hidden) = (b.reals(rows)?, matrix(b, rows, HIDDEN)?);
-            b.linear_cross_entropy(&hidden, &head, &targets, &mut losses, Some(&mut d_hidden))
+            b.linear_cross_entropy(&hidden, Head::uncapped(&head), &targets, &mut losses, Some(&mut d_hidden))
         }));
         let kernel = vec![Kernel::typed("cross_entropy", storage, read)];
         all.push(Case::new("log_probabilities", &shape, kernel, move |b| {
             let head = b.tied_head(&b.pack_embedding(noise(vocab * HIDDEN), vocab, HIDDEN)?)?;
             let (hidden, targets) = (matrix(b, rows, HIDDEN)?, b.upload_indices(&vec![1; rows])?);
-            b.log_probabilities(&hidden, &head, &targets, &mut b.reals(rows)?)
+            b.log_probabilities(&hidden, Head::uncapped(&head), &targets, &mut b.reals(rows)?)
         }));
     }
     all

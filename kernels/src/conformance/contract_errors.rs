@@ -3,7 +3,7 @@
 use super::ok;
 use super::source::{poisoned, poisoned_reals};
 use crate::{
-    AdamW, AttentionShape, Backend, Bucket, Direction, Divergence, Emd, GatedActivation, KernelError, LoraPath,
+    AdamW, AttentionShape, Backend, Bucket, Direction, Divergence, Emd, GatedActivation, Head, KernelError, LoraPath,
     NormKind, PackedLayout, Segment, Target,
 };
 
@@ -89,17 +89,26 @@ fn heads_and_rows<B: Backend>(b: &B) {
     refused("gather_rows", b.gather_rows(&x, &beyond, &mut out));
     let mut x = x;
     refused("scatter_rows", b.scatter_rows(&out, &beyond, &mut x));
-    let head = ok(b.tied_head(&table));
+    let layer = ok(b.tied_head(&table));
+    let head = Head::uncapped(&layer);
     let mut losses = poisoned_reals(b, 2);
-    refused("linear_cross_entropy", b.linear_cross_entropy(&out, &head, &beyond, &mut losses, None));
-    refused("log_probabilities", b.log_probabilities(&out, &head, &beyond, &mut losses));
-    refused("logits", b.logits(&out, &head, &mut losses));
+    refused("linear_cross_entropy", b.linear_cross_entropy(&out, head, &beyond, &mut losses, None));
+    refused("log_probabilities", b.log_probabilities(&out, head, &beyond, &mut losses));
+    refused("logits", b.logits(&out, head, &mut losses));
     refused("scale_rows", b.scale_rows(&mut x, &[1.0; 3]));
     let (mut d_out, targets) = (poisoned(b, 2, 3), ok(b.upload_indices(&[0, 3])));
-    refused("linear_divergence", b.linear_divergence(&out, &x, &head, Divergence::Kl, &mut losses, &mut d_out));
-    refused("linear_divergence", b.linear_divergence(&out, &d_out, &head, Divergence::Mse, &mut losses, &mut x));
-    refused("linear_emd", b.linear_emd(&out, &head, &beyond, Emd::Exact, &mut losses, &mut d_out));
-    refused("linear_emd", b.linear_emd(&out, &head, &targets, Emd::Exact, &mut poisoned_reals(b, 3), &mut d_out));
+    refused("linear_divergence", b.linear_divergence(&out, &x, head, Divergence::Kl, &mut losses, &mut d_out));
+    refused("linear_divergence", b.linear_divergence(&out, &d_out, head, Divergence::Mse, &mut losses, &mut x));
+    refused("linear_emd", b.linear_emd(&out, head, &beyond, Emd::Exact, &mut losses, &mut d_out));
+    refused("linear_emd", b.linear_emd(&out, head, &targets, Emd::Exact, &mut poisoned_reals(b, 3), &mut d_out));
+    for cap in [0.0, -1.0, f32::INFINITY, f32::NAN] {
+        let head = Head { weight: &layer, softcap: Some(cap) };
+        refused("linear_cross_entropy", b.linear_cross_entropy(&out, head, &targets, &mut losses, None));
+        refused("log_probabilities", b.log_probabilities(&out, head, &targets, &mut losses));
+        refused("logits", b.logits(&out, head, &mut poisoned_reals(b, 8)));
+        refused("linear_divergence", b.linear_divergence(&out, &out, head, Divergence::Kl, &mut losses, &mut d_out));
+        refused("linear_emd", b.linear_emd(&out, head, &targets, Emd::Exact, &mut losses, &mut d_out));
+    }
 }
 
 fn optimizer<B: Backend>(b: &B) {

@@ -2,8 +2,8 @@
 
 use super::source::{poisoned, poisoned_reals};
 use super::{Comparison, Source, ok, widen};
-use crate::reference::{Head, Rounding};
-use crate::{Backend, Divergence, Emd};
+use crate::reference::{self, Rounding};
+use crate::{Backend, Divergence, Emd, Head};
 
 /// Allowed error, in units of f32's rounding error. Gradients may have three times as much: they are made of differences, of two
 /// probabilities or of a cost and the mean cost, that are several times smaller than their terms.
@@ -13,13 +13,20 @@ pub(super) fn compare<B: Backend>(b: &B) -> Vec<Comparison> {
     let mut source = Source::new(1000);
     // The last vocabulary is summed in several chunks.
     let shapes = [(1, 3, 5, false), (9, 31, 129, true), (4, 64, 1000, false), (3, 8, 5301, true)];
-    let mut all: Vec<_> = shapes.into_iter().flat_map(|shape| random(b, &mut source, shape)).collect();
+    let mut all: Vec<_> = shapes.into_iter().flat_map(|shape| random(b, &mut source, shape, None)).collect();
     all.extend(certain(b, &mut source));
+    // A cap as large as a typical logit.
+    all.extend(shapes[1..3].iter().flat_map(|&shape| random(b, &mut source, shape, Some(3.0))));
     all
 }
 
 /// Rows, hidden size, vocabulary, and whether there is a bias.
-pub(crate) fn random<B: Backend>(b: &B, source: &mut Source, shape: (usize, usize, usize, bool)) -> Vec<Comparison> {
+pub(crate) fn random<B: Backend>(
+    b: &B,
+    source: &mut Source,
+    shape: (usize, usize, usize, bool),
+    softcap: Option<f32>,
+) -> Vec<Comparison> {
     let (rows, inp, vocab, biased) = shape;
     let mut weight = source.frozen(b, vocab, inp, 0.5);
     // An unused token.
@@ -27,7 +34,7 @@ pub(crate) fn random<B: Backend>(b: &B, source: &mut Source, shape: (usize, usiz
     let bias = biased.then(|| source.frozen(b, 1, vocab, 2.0));
     let mut targets = source.indices(rows, vocab);
     targets[0] = vocab as u32 - 1;
-    let case = Case::new(b, &weight, bias.as_deref(), inp, source.matrix(b, rows, inp, 1.0));
+    let case = Case { softcap, ..Case::new(b, &weight, bias.as_deref(), inp, source.matrix(b, rows, inp, 1.0)) };
     [case.divergences(&source.matrix(b, rows, inp, 1.0)), case.emds(&targets)].concat()
 }
 
@@ -41,7 +48,8 @@ fn certain<B: Backend>(b: &B, source: &mut Source) -> Vec<Comparison> {
 /// A head and hidden states, on the device and in f64.
 struct Case<'a, B: Backend> {
     b: &'a B,
-    head: B::Linear,
+    layer: B::Linear,
+    softcap: Option<f32>,
     weight: Vec<f64>,
     bias: Option<Vec<f64>>,
     inp: usize,
@@ -50,8 +58,12 @@ struct Case<'a, B: Backend> {
 
 impl<'a, B: Backend> Case<'a, B> {
     fn new(b: &'a B, weight: &[f32], bias: Option<&[f32]>, inp: usize, hidden: (B::Activations, Vec<f64>)) -> Self {
-        let head = ok(b.pack_linear(weight.to_vec(), weight.len() / inp, inp, bias));
-        Self { b, head, weight: widen(weight), bias: bias.map(widen), inp, hidden }
+        let layer = ok(b.pack_linear(weight.to_vec(), weight.len() / inp, inp, bias));
+        Self { b, layer, softcap: None, weight: widen(weight), bias: bias.map(widen), inp, hidden }
+    }
+
+    fn head(&self) -> Head<'_, B> {
+        Head { weight: &self.layer, softcap: self.softcap }
     }
 
     /// Also from the hidden states themselves: only exact zeros pass then.
@@ -62,7 +74,7 @@ impl<'a, B: Backend> Case<'a, B> {
             for (reference, reference_values) in [other, &self.hidden] {
                 all.extend(self.compare(
                     &format!("{kind:?}"),
-                    |out, d_x| ok(self.b.linear_divergence(x, reference, &self.head, kind, out, d_x)),
+                    |out, d_x| ok(self.b.linear_divergence(x, reference, self.head(), kind, out, d_x)),
                     |head| head.divergence(values, reference_values, kind),
                 ));
             }
@@ -75,7 +87,7 @@ impl<'a, B: Backend> Case<'a, B> {
         let compare = |kind| {
             self.compare(
                 &format!("{kind:?}"),
-                |out, d_x| ok(self.b.linear_emd(x, &self.head, &indices, kind, out, d_x)),
+                |out, d_x| ok(self.b.linear_emd(x, self.head(), &indices, kind, out, d_x)),
                 |head| head.emd(values, targets, kind),
             )
         };
@@ -86,14 +98,15 @@ impl<'a, B: Backend> Case<'a, B> {
         &self,
         kind: &str,
         operation: impl Fn(&mut B::Reals, &mut B::Activations),
-        reference: impl Fn(Head<'_>) -> (Vec<f64>, Vec<f64>),
+        reference: impl Fn(reference::Head<'_>) -> (Vec<f64>, Vec<f64>),
     ) -> [Comparison; 2] {
         let (b, inp, rows) = (self.b, self.inp, self.hidden.1.len() / self.inp);
-        let case = format!("{kind} [{rows}, {inp}] x {}", self.weight.len() / inp);
+        let (weight, bias, softcap) = (&self.weight, self.bias.as_deref(), self.softcap);
+        let case = format!("{kind} [{rows}, {inp}] x {}, softcap {softcap:?}", self.weight.len() / inp);
         let (mut out, mut d_x) = (poisoned_reals(b, rows), poisoned(b, rows, inp));
         operation(&mut out, &mut d_x);
         let [want, plain] = [Rounding::Exact, Rounding::Bf16]
-            .map(|rounding| reference(Head { weight: &self.weight, bias: self.bias.as_deref(), inp, rounding }));
+            .map(|rounding| reference(reference::Head { weight, bias, inp, softcap, rounding }));
         [
             Comparison::real(format!("distances {case}"), ok(b.read_reals(&out)), want.0, UNITS).plainly(plain.0),
             Comparison::stored(format!("d_hidden {case}"), ok(b.read_activations(&d_x)), want.1, 3.0 * UNITS)

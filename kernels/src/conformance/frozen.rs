@@ -2,7 +2,7 @@
 
 use super::source::poisoned;
 use super::{Source, ok};
-use crate::{Backend, Encoded, FrozenWeight, Target};
+use crate::{Backend, Encoded, FrozenWeight, Head, Target};
 use half::bf16;
 use std::sync::Arc;
 
@@ -54,7 +54,7 @@ fn results<B: Backend>(b: &B, source: &mut Source, weight: FrozenWeight, [out, i
     }
     let (x, targets) = (source.matrix(b, 20, inp, 1.0).0, ok(b.upload_indices(&source.indices(20, out))));
     let (mut losses, mut d_x) = (ok(b.reals(20)), poisoned(b, 20, inp));
-    ok(b.linear_cross_entropy(&x, &layer, &targets, &mut losses, Some(&mut d_x)));
+    ok(b.linear_cross_entropy(&x, Head::uncapped(&layer), &targets, &mut losses, Some(&mut d_x)));
     all.extend([ok(b.read_reals(&losses)), ok(b.read_activations(&d_x))]);
     all
 }

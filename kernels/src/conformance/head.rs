@@ -1,8 +1,9 @@
-//! Output head: cross-entropy, log-probabilities, logits, untied with bias and tied.
+//! Output head: cross-entropy, log-probabilities, logits, untied with bias and tied, with a softcap and without.
 
 use super::source::{poisoned, poisoned_reals};
-use super::{Comparison, Source, ok, plain};
-use crate::{Backend, reference};
+use super::{Comparison, Source, ok};
+use crate::reference::{self, Rounding};
+use crate::{Backend, Head};
 
 pub(super) fn compare<B: Backend>(b: &B) -> Vec<Comparison> {
     compare_up_to(b, usize::MAX)
@@ -28,8 +29,14 @@ fn compare_up_to<B: Backend>(b: &B, largest: usize) -> Vec<Comparison> {
         (1030, 4, 1029, true),
     ] {
         if vocab <= largest {
-            all.extend(one(b, &mut source, rows, hidden, vocab, tied));
+            all.extend(one(b, &mut source, rows, hidden, vocab, tied, None));
         }
+    }
+    // Caps as large as a typical logit, and Gemma's, which is far larger. The vocabulary of 1029 has two blocks.
+    for (rows, hidden, vocab, tied, cap) in
+        [(33, 31, 129, false, 5.0), (9, 16, 1029, true, 3.0), (5, 8, 1000, true, 30.0)]
+    {
+        all.extend(one(b, &mut source, rows, hidden, vocab, tied, Some(cap)));
     }
     all
 }
@@ -47,33 +54,33 @@ fn one<B: Backend>(
     hidden: usize,
     vocab: usize,
     tied: bool,
+    softcap: Option<f32>,
 ) -> Vec<Comparison> {
-    let case = format!("[{rows}, {hidden}] x {vocab}, tied {tied}");
+    let case = format!("[{rows}, {hidden}] x {vocab}, tied {tied}, softcap {softcap:?}");
     let (values, bias) = (source.frozen(b, vocab, hidden, 1.0), source.frozen(b, 1, vocab, 2.0));
-    let head = match tied {
+    let layer = match tied {
         true => ok(b.tied_head(&ok(b.pack_embedding(&values, vocab, hidden)))),
         false => ok(b.pack_linear(&values, vocab, hidden, Some(&bias))),
     };
+    let head = Head { weight: &layer, softcap };
     let (w, bias) = (super::widen(&values), super::widen(&bias));
     let bias = (!tied).then_some(&bias[..]);
     let (x, x_stored) = source.matrix(b, rows, hidden, 1.0);
     let mut ids = source.indices(rows, vocab);
     ids[0] = vocab as u32 - 1;
     let targets = ok(b.upload_indices(&ids));
-    let want: Vec<f64> =
-        reference::log_probabilities(&x_stored, &w, vocab, bias, &ids).into_iter().map(|log_p| -log_p).collect();
-
-    let plain = plain::Head { hidden: &x_stored, weight: &w, bias, targets: &ids };
-    let (plain_losses, plain_d) = plain.cross_entropy();
+    let exact = reference::Head { weight: &w, bias, inp: hidden, softcap, rounding: Rounding::Exact };
+    let plain = reference::Head { rounding: Rounding::Bf16, ..exact };
+    let (want, exact_d) = exact.cross_entropy(&x_stored, &ids);
+    let (plain_losses, plain_d) = plain.cross_entropy(&x_stored, &ids);
 
     let (mut losses, mut d_x) = (poisoned_reals(b, rows), poisoned(b, rows, hidden));
-    ok(b.linear_cross_entropy(&x, &head, &targets, &mut losses, Some(&mut d_x)));
+    ok(b.linear_cross_entropy(&x, head, &targets, &mut losses, Some(&mut d_x)));
     let losses = ok(b.read_reals(&losses));
     // Backends may sum the exponentials differently (docs/design/kernels.md), and the error of the sum affects a whole row of the gradient. So the
     // gradient is compared closely with one computed from the sum that the backend's losses imply, and less closely with the exact
     // gradient.
-    let own_d = reference::cross_entropy_gradient(&x_stored, &w, vocab, bias, &ids, &super::widen(&losses));
-    let (_, exact_d) = reference::cross_entropy(&x_stored, &w, vocab, bias, &ids);
+    let own_d = exact.cross_entropy_gradient(&x_stored, &ids, &super::widen(&losses));
     let d_x = ok(b.read_activations(&d_x));
     let mut all = vec![
         Comparison::real(format!("losses {case}"), losses, want.clone(), 16.0).plainly(plain_losses.clone()),
@@ -81,14 +88,14 @@ fn one<B: Backend>(
         Comparison::stored(format!("d_hidden {case}"), d_x, exact_d, 32.0 + lane_sum_error(vocab)).plainly(plain_d),
     ];
     let mut losses = poisoned_reals(b, rows);
-    ok(b.linear_cross_entropy(&x, &head, &targets, &mut losses, None));
+    ok(b.linear_cross_entropy(&x, head, &targets, &mut losses, None));
     all.push(
         Comparison::real(format!("losses alone {case}"), ok(b.read_reals(&losses)), want, 16.0)
             .plainly(plain_losses.clone()),
     );
     let mut log_p = poisoned_reals(b, rows);
-    ok(b.log_probabilities(&x, &head, &targets, &mut log_p));
-    let want = reference::log_probabilities(&x_stored, &w, vocab, bias, &ids);
+    ok(b.log_probabilities(&x, head, &targets, &mut log_p));
+    let want = exact.log_probabilities(&x_stored, &ids);
     let plain_log_p = plain_losses.iter().map(|loss| -loss).collect();
     all.push(
         Comparison::real(format!("log_probabilities {case}"), ok(b.read_reals(&log_p)), want, 16.0)
@@ -96,10 +103,11 @@ fn one<B: Backend>(
     );
     if vocab <= 1000 {
         let mut logits = poisoned_reals(b, rows * vocab);
-        ok(b.logits(&x, &head, &mut logits));
-        let want = reference::logits(&x_stored, rows, &w, vocab, bias);
+        ok(b.logits(&x, head, &mut logits));
+        let want = exact.logits(&x_stored);
         all.push(
-            Comparison::real(format!("logits {case}"), ok(b.read_reals(&logits)), want, 16.0).plainly(plain.logits()),
+            Comparison::real(format!("logits {case}"), ok(b.read_reals(&logits)), want, 16.0)
+                .plainly(plain.logits(&x_stored)),
         );
     }
     all

@@ -70,43 +70,6 @@ pub(super) fn linear_backward(
     }
 }
 
-/// A head's operands, as in [`reference::logits`].
-#[derive(Clone, Copy)]
-pub(super) struct Head<'a> {
-    pub(super) hidden: &'a [f64],
-    pub(super) weight: &'a [f64],
-    pub(super) bias: Option<&'a [f64]>,
-    pub(super) targets: &'a [u32],
-}
-
-impl Head<'_> {
-    fn vocab(&self, inp: usize) -> usize {
-        self.weight.len() / inp
-    }
-
-    /// Rounded logits.
-    pub(super) fn logits(&self) -> Vec<f64> {
-        let inp = self.hidden.len() / self.targets.len();
-        rounded(&reference::logits(self.hidden, self.targets.len(), self.weight, self.vocab(inp), self.bias))
-    }
-
-    /// Losses, and the gradient of their sum.
-    pub(super) fn cross_entropy(&self) -> (Vec<f64>, Vec<f64>) {
-        let inp = self.hidden.len() / self.targets.len();
-        let vocab = self.vocab(inp);
-        let (mut losses, mut d_logits) = (Vec::new(), self.logits());
-        for (row, &target) in d_logits.chunks_exact_mut(vocab).zip(self.targets) {
-            let max = row.iter().copied().fold(f64::NEG_INFINITY, f64::max);
-            let log_sum_exp = max + row.iter().map(|logit| (logit - max).exp()).sum::<f64>().ln();
-            losses.push(log_sum_exp - row[target as usize]);
-            row.iter_mut().for_each(|logit| *logit = round((*logit - log_sum_exp).exp()));
-            row[target as usize] = round(row[target as usize] - 1.0);
-        }
-        let shape = LinearShape { rows: self.targets.len(), inp, out: vocab };
-        (losses, rounded(&reference::linear_backward(shape, &d_logits, self.hidden, self.weight, None).d_x))
-    }
-}
-
 /// Operands of attention, as in [`reference::attention`].
 #[derive(Clone, Copy)]
 pub(super) struct Attention<'a> {

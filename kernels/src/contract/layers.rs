@@ -1,7 +1,8 @@
 //! Forward and backward pass.
 
 use super::{
-    AttentionShape, Direction, Divergence, Emd, FrozenWeights, GatedActivation, LoraPath, NormKind, Result, Target,
+    AttentionShape, Direction, Divergence, Emd, FrozenWeights, GatedActivation, Head, LoraPath, NormKind, Result,
+    Target,
 };
 
 /// The operations of a decoder's layers and its output head, forward and backward.
@@ -152,7 +153,7 @@ pub trait Layers: FrozenWeights {
     fn linear_cross_entropy(
         &self,
         hidden: &Self::Activations,
-        head: &Self::Linear,
+        head: Head<'_, Self>,
         targets: &Self::Indices,
         losses: &mut Self::Reals,
         d_hidden: Option<&mut Self::Activations>,
@@ -162,7 +163,7 @@ pub trait Layers: FrozenWeights {
     fn log_probabilities(
         &self,
         hidden: &Self::Activations,
-        head: &Self::Linear,
+        head: Head<'_, Self>,
         targets: &Self::Indices,
         out: &mut Self::Reals,
     ) -> Result<()>;
@@ -174,7 +175,7 @@ pub trait Layers: FrozenWeights {
         &self,
         hidden: &Self::Activations,
         reference: &Self::Activations,
-        head: &Self::Linear,
+        head: Head<'_, Self>,
         kind: Divergence,
         losses: &mut Self::Reals,
         d_hidden: &mut Self::Activations,
@@ -185,7 +186,7 @@ pub trait Layers: FrozenWeights {
     fn linear_emd(
         &self,
         hidden: &Self::Activations,
-        head: &Self::Linear,
+        head: Head<'_, Self>,
         targets: &Self::Indices,
         kind: Emd,
         distances: &mut Self::Reals,
@@ -193,5 +194,5 @@ pub trait Layers: FrozenWeights {
     ) -> Result<()>;
 
     /// The logits of a few rows, `[N * vocab]`, for decoding and for complete distributions.
-    fn logits(&self, hidden: &Self::Activations, head: &Self::Linear, out: &mut Self::Reals) -> Result<()>;
+    fn logits(&self, hidden: &Self::Activations, head: Head<'_, Self>, out: &mut Self::Reals) -> Result<()>;
 }

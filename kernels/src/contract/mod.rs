@@ -62,6 +62,31 @@ pub enum Target<'a, T> {
     Add(&'a mut T),
 }
 
+/// The output head. Its logits are `cap(hidden Wᵀ + bias)`, in every operation that takes it.
+pub struct Head<'a, B: FrozenWeights> {
+    /// `W: [vocab, H]`, and the bias.
+    pub weight: &'a B::Linear,
+    /// With `c`, which must be finite and positive, `cap(z) = c * tanh(z / c)` (Gemma 2, 2408.00118). Otherwise `cap(z) = z`.
+    pub softcap: Option<f32>,
+}
+
+impl<'a, B: FrozenWeights> Head<'a, B> {
+    /// A head without a softcap.
+    #[must_use]
+    pub fn uncapped(weight: &'a B::Linear) -> Self {
+        Self { weight, softcap: None }
+    }
+}
+
+// Not derived, because that would require `B: Copy`.
+impl<B: FrozenWeights> Copy for Head<'_, B> {}
+
+impl<B: FrozenWeights> Clone for Head<'_, B> {
+    fn clone(&self) -> Self {
+        *self
+    }
+}
+
 /// The low-rank path of one linear layer. Its parameters are ranges of one flat vector.
 pub struct LoraPath<'a, B: Buffers> {
     /// All adapter parameters.

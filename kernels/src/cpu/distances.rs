@@ -11,8 +11,9 @@ use super::logit_rows;
 use super::memory::Block;
 use super::product::{Factor, MatMut, MatRef, Output, Store, Term};
 use super::simd::{add_product, dot};
+use super::softcap;
 use super::weights::FrozenLinear;
-use crate::contract::{Divergence, Emd, Result};
+use crate::contract::{Divergence, Emd, Head, Result};
 use std::ops::Range;
 
 /// Maximum number of logits of a chunk (but at least one row), and of its rows.
@@ -24,9 +25,10 @@ fn chunk_rows(vocab: usize) -> usize {
 }
 
 /// Number of elements of the buffers of a [`Scratch`].
-pub(crate) fn scratch(rows: usize, vocab: usize, hidden: usize) -> [usize; 4] {
+pub(crate) fn scratch(rows: usize, vocab: usize, hidden: usize, capped: bool) -> ([usize; 4], Option<usize>) {
     let rows = rows.min(chunk_rows(vocab));
-    [rows * stride(vocab), rows * stride(vocab), rows * hidden, vocab]
+    let logits = rows * stride(vocab);
+    ([logits, logits, rows * hidden, vocab], capped.then_some(logits))
 }
 
 struct Scratch {
@@ -38,13 +40,17 @@ struct Scratch {
     directions: Block,
     /// Of the head's rows.
     inverse_norms: Block,
+    /// With a softcap, a copy of the model's logits: its gradient needs them.
+    capped: Option<Block>,
 }
 
 impl Scratch {
-    fn new(b: &CpuBackend, rows: usize, head: &FrozenLinear) -> Result<Self> {
-        let [logits, others, directions, inverse_norms] =
-            scratch(rows, head.out(), head.inp()).map(|len| b.memory.take(len, "logits"));
-        Ok(Self { logits: logits?, others: others?, directions: directions?, inverse_norms: inverse_norms? })
+    fn new(b: &CpuBackend, rows: usize, head: &FrozenLinear, capped: bool) -> Result<Self> {
+        let (sizes, capped) = scratch(rows, head.out(), head.inp(), capped);
+        let take = |len| b.memory.take(len, "logits");
+        let [logits, others, directions, inverse_norms] = sizes.map(take);
+        let capped = capped.map(take).transpose()?;
+        Ok(Self { logits: logits?, others: others?, directions: directions?, inverse_norms: inverse_norms?, capped })
     }
 }
 
@@ -52,13 +58,14 @@ impl Scratch {
 struct Chunk<'a> {
     b: &'a CpuBackend,
     head: &'a FrozenLinear,
+    softcap: Option<f32>,
     rows: Range<usize>,
 }
 
 impl<'a> Chunk<'a> {
-    fn all(b: &'a CpuBackend, head: &'a FrozenLinear, rows: usize) -> impl Iterator<Item = Self> {
+    fn all(b: &'a CpuBackend, head: &'a FrozenLinear, softcap: Option<f32>, rows: usize) -> impl Iterator<Item = Self> {
         let size = chunk_rows(head.out());
-        (0..rows).step_by(size).map(move |first| Self { b, head, rows: first..rows.min(first + size) })
+        (0..rows).step_by(size).map(move |first| Self { b, head, softcap, rows: first..rows.min(first + size) })
     }
 
     /// Its elements in a matrix of hidden states.
@@ -66,10 +73,27 @@ impl<'a> Chunk<'a> {
         self.rows.start * self.head.inp()..self.rows.end * self.head.inp()
     }
 
-    /// `out = hidden Wᵀ + bias`.
-    fn logits(&self, hidden: &Matrix, out: &mut Block) {
+    /// `out = cap(hidden Wᵀ + bias)`, and the same in `copy`.
+    fn logits(&self, hidden: &Matrix, out: &mut Block, copy: Option<&mut Block>) {
         let store = self.head.bias.as_deref().map_or(Store::Overwrite, Store::Bias);
         self.product(hidden.view().part(self.elements()).factor(self.head.inp()), store, out);
+        if let Some(cap) = self.softcap {
+            let rows = out.as_mut_slice().chunks_mut(stride(self.head.out())).take(self.rows.len());
+            self.b.threads.for_each(rows.collect(), |row| softcap::forward(&mut row[..self.head.out()], cap));
+        }
+        if let Some(copy) = copy {
+            self.for_each_row([out, copy], self.rows.clone(), |row, copy, _| copy.copy_from_slice(row));
+        }
+    }
+
+    /// Writes its rows of `d_hidden`, from the gradient of the logits. With a softcap, `capped` has the logits.
+    fn backward(&self, d_logits: &mut Block, capped: Option<&mut Block>, d_hidden: &mut Matrix) {
+        if let Some((cap, capped)) = self.softcap.zip(capped) {
+            self.for_each_row([d_logits, capped], self.rows.clone(), |row, capped, _| {
+                softcap::backward(row, capped, cap)
+            });
+        }
+        self.product_back(d_logits, d_hidden.view_mut().part(self.elements()).output(self.head.inp()));
     }
 
     /// `out = directions Wᵀ`.
@@ -107,18 +131,30 @@ pub(crate) fn divergence(
     b: &CpuBackend,
     hidden: &Matrix,
     reference: &Matrix,
-    head: &FrozenLinear,
+    head: Head<'_, CpuBackend>,
     kind: Divergence,
     losses: &mut Vector,
     d_hidden: &mut Matrix,
 ) -> Result<()> {
+    let Head { weight: head, softcap } = head;
     let inp = head.inp();
+    check::softcap("linear_divergence", softcap)?;
     check::distance("linear_divergence", hidden, inp, losses.len(), d_hidden)?;
     shape("linear_divergence", "reference", reference, hidden.rows, inp)?;
-    let Scratch { logits, others, directions, .. } = &mut Scratch::new(b, hidden.rows, head)?;
-    for chunk in Chunk::all(b, head, hidden.rows) {
+    let Scratch { logits, others, directions, capped, .. } =
+        &mut Scratch::new(b, hidden.rows, head, softcap.is_some())?;
+    for chunk in Chunk::all(b, head, softcap, hidden.rows) {
         let losses = &mut losses.data_mut()[chunk.rows.clone()];
         match kind {
+            Divergence::Mse if softcap.is_some() => {
+                chunk.logits(hidden, logits, capped.as_mut());
+                chunk.logits(reference, others, None);
+                chunk.for_each_row([logits, others], losses, |row, reference, loss| {
+                    add_product(row, -1.0, reference);
+                    *loss = logit_rows::mean_square(row);
+                });
+            }
+            // Without a cap the logits are linear, so one product gives their differences.
             Divergence::Mse => {
                 let differences = &mut directions.as_mut_slice()[..chunk.elements().len()];
                 hidden.view().part(chunk.elements()).copy_to(differences);
@@ -132,14 +168,14 @@ pub(crate) fn divergence(
                 chunk.for_each_row([logits, others], losses, |row, _, loss| *loss = logit_rows::mean_square(row));
             }
             Divergence::Kl => {
-                chunk.logits(hidden, logits);
-                chunk.logits(reference, others);
+                chunk.logits(hidden, logits, capped.as_mut());
+                chunk.logits(reference, others, None);
                 chunk.for_each_row([logits, others], losses, |row, reference, loss| {
                     *loss = logit_rows::kl(row, reference)
                 });
             }
         }
-        chunk.product_back(logits, d_hidden.view_mut().part(chunk.elements()).output(inp));
+        chunk.backward(logits, capped.as_mut(), d_hidden);
     }
     Ok(())
 }
@@ -148,22 +184,25 @@ pub(crate) fn divergence(
 pub(crate) fn emd(
     b: &CpuBackend,
     hidden: &Matrix,
-    head: &FrozenLinear,
+    head: Head<'_, CpuBackend>,
     targets: &IndexVector,
     kind: Emd,
     distances: &mut Vector,
     d_hidden: &mut Matrix,
 ) -> Result<()> {
+    let Head { weight: head, softcap } = head;
     let inp = head.inp();
+    check::softcap("linear_emd", softcap)?;
     check::distance("linear_emd", hidden, inp, distances.len(), d_hidden)?;
     length("linear_emd", "targets", targets.values.len(), hidden.rows)?;
     below("linear_emd", "targets", &targets.values, head.out())?;
-    let Scratch { logits, others, directions, inverse_norms } = &mut Scratch::new(b, hidden.rows, head)?;
+    let Scratch { logits, others, directions, inverse_norms, capped } =
+        &mut Scratch::new(b, hidden.rows, head, softcap.is_some())?;
     let (directions, inverse_norms) = (directions.as_mut_slice(), inverse_norms.as_mut_slice());
     invert_norms(b, head, inverse_norms);
-    for chunk in Chunk::all(b, head, hidden.rows) {
+    for chunk in Chunk::all(b, head, softcap, hidden.rows) {
         let targets = || targets.values[chunk.rows.clone()].iter().map(|&target| target as usize);
-        chunk.logits(hidden, logits);
+        chunk.logits(hidden, logits, capped.as_mut());
         chunk.for_each_row([logits, others], targets(), |row, _, _| logit_rows::softmax(row));
         let multiple = match kind {
             Emd::LowerBound => {
@@ -185,7 +224,7 @@ pub(crate) fn emd(
         chunk.for_each_row([logits, others], items, |row, projections, (target, distance)| {
             *distance = multiple * logit_rows::mean_cost(row, projections, inverse_norms, target);
         });
-        chunk.product_back(logits, d_hidden.view_mut().part(chunk.elements()).output(inp));
+        chunk.backward(logits, capped.as_mut(), d_hidden);
     }
     Ok(())
 }

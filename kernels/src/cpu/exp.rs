@@ -1,5 +1,5 @@
-//! Exponential, sigmoid and logarithm. Those of the system's library give different bits on different machines. Fused multiply-adds are
-//! exact on all of them.
+//! Exponential, sigmoid, tanh and logarithm. Those of the system's library give different bits on different machines. Fused multiply-adds
+//! are exact on all of them.
 
 /// Above this, exp overflows to infinity.
 const HIGHEST: f32 = 89.0;
@@ -40,6 +40,16 @@ fn power_of_two(n: i32) -> f32 {
 #[inline(always)]
 pub fn sigmoid(x: f32) -> f32 {
     1.0 / (1.0 + exp(-x))
+}
+
+/// The hyperbolic tangent, with a relative error below 2e-7. Near zero, where the exponential's form would cancel, it is Lambert's continued
+/// fraction of five terms.
+#[inline(always)]
+pub(crate) fn tanh(x: f32) -> f32 {
+    let square = x * x;
+    let near = x - x * square * square.mul_add(14.0, 315.0) / square.mul_add(15.0, 420.0).mul_add(square, 945.0);
+    let far = (1.0 - 2.0 / (exp(2.0 * x.abs()) + 1.0)).copysign(x);
+    if x.abs() < 0.75 { near } else { far }
 }
 
 /// Natural logarithm in f64, by the series of `atanh`. The relative error is below 1e-15 for positive finite `x`; other arguments give the
@@ -127,6 +137,15 @@ mod tests {
         assert_eq!(ln(0.0), f64::NEG_INFINITY);
         assert_eq!(ln(f64::INFINITY), f64::INFINITY);
         assert_eq!(ln(1.0), 0.0);
+    }
+
+    #[test]
+    fn tanh_agrees_with_the_standard_library() {
+        for x in (0..=u32::MAX).step_by(1009).map(f32::from_bits).chain([f32::INFINITY, f32::NEG_INFINITY]) {
+            let (got, want) = (f64::from(tanh(x)), f64::from(x).tanh());
+            let is_close = (got - want).abs() <= 2e-7 * want.abs() && got.abs() <= 1.0;
+            assert!(is_close || x.is_nan() && got.is_nan(), "{x:e}: {got} {want}");
+        }
     }
 
     #[test]

@@ -108,7 +108,8 @@ impl Footprint for CpuFootprint {
         head::scratch(rows, vocab, hidden).map(bytes).to_vec()
     }
 
-    fn distances(&self, rows: usize, vocab: usize, hidden: usize) -> Vec<usize> {
-        distances::scratch(rows, vocab, hidden).map(bytes).to_vec()
+    fn distances(&self, rows: usize, vocab: usize, hidden: usize, capped: bool) -> Vec<usize> {
+        let (sizes, capped) = distances::scratch(rows, vocab, hidden, capped);
+        sizes.into_iter().chain(capped).map(bytes).collect()
     }
 }

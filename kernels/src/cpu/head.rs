@@ -6,14 +6,14 @@
 use super::CpuBackend;
 use super::attention::{add_exponentials, exponential, row_max};
 use super::buffers::{IndexVector, Matrix, Vector};
-use super::check::{below, length, shape};
+use super::check::{self, below, length, shape};
 use super::exp::ln;
 use super::linear::base;
 use super::product::{Factor, MatMut, MatRef, Store, Term};
 use super::simd::{LANES, add_lanes, add_product, scale};
+use super::softcap;
 use super::view::ViewMut;
-use super::weights::FrozenLinear;
-use crate::contract::Result;
+use crate::contract::{Head, Result};
 
 /// Rows and columns of the block of logits that exists at a time: it fits into the caches.
 const ROWS: usize = 1024;
@@ -51,7 +51,7 @@ enum Wanted<'a> {
 pub(crate) fn cross_entropy(
     b: &CpuBackend,
     hidden: &Matrix,
-    head: &FrozenLinear,
+    head: Head<'_, CpuBackend>,
     targets: &IndexVector,
     losses: &mut Vector,
     d_hidden: Option<&mut Matrix>,
@@ -66,7 +66,7 @@ pub(crate) fn cross_entropy(
 pub(crate) fn log_probabilities(
     b: &CpuBackend,
     hidden: &Matrix,
-    head: &FrozenLinear,
+    head: Head<'_, CpuBackend>,
     targets: &IndexVector,
     out: &mut Vector,
 ) -> Result<()> {
@@ -77,12 +77,13 @@ fn by_chunks(
     operation: &'static str,
     b: &CpuBackend,
     hidden: &Matrix,
-    head: &FrozenLinear,
+    head: Head<'_, CpuBackend>,
     targets: &IndexVector,
     out: &mut Vector,
     mut wanted: Wanted<'_>,
 ) -> Result<()> {
-    let (rows, inp, vocab) = (hidden.rows, head.inp(), head.out());
+    let (rows, inp, vocab) = (hidden.rows, head.weight.inp(), head.weight.out());
+    check::softcap(operation, head.softcap)?;
     shape(operation, "hidden", hidden, rows, inp)?;
     length(operation, "targets", targets.values.len(), rows)?;
     length(operation, "the result", out.len(), rows)?;
@@ -111,15 +112,16 @@ fn by_chunks(
 }
 
 /// Processes the vocabulary block by block. `gradient`, `[T, hidden]`, if given, becomes the sum of the weight's rows, each times its
-/// exponential, without the target's row.
+/// exponential and the slope of the softcap, without the target's row.
 fn go_through(
     b: &CpuBackend,
     hidden: Factor<'_>,
-    head: &FrozenLinear,
+    head: Head<'_, CpuBackend>,
     targets: &[u32],
     logits: &mut [f32],
     mut gradient: Option<&mut [f32]>,
 ) -> Vec<Softmax> {
+    let Head { weight: head, softcap } = head;
     let (rows, inp) = (targets.len(), head.inp());
     let mut softmaxes = vec![Softmax::default(); rows];
     for first in (0..head.out()).step_by(COLUMNS) {
@@ -132,7 +134,11 @@ fn go_through(
         let rows_of = softmaxes.chunks_mut(piece).zip(logits.chunks_mut(piece * stride)).zip(targets.chunks(piece));
         b.threads.for_each(rows_of.collect(), |((softmaxes, logits), targets): ((&mut [Softmax], &mut [f32]), _)| {
             for ((softmax, logits), &target) in softmaxes.iter_mut().zip(logits.chunks_mut(stride)).zip(targets) {
-                softmax.meet(&mut logits[..block.len()], (target as usize).checked_sub(first));
+                let (logits, target) = (&mut logits[..block.len()], (target as usize).checked_sub(first));
+                match softcap {
+                    None => softmax.meet(logits, target),
+                    Some(cap) => softmax.meet_capped(logits, target, cap),
+                }
             }
         });
         if let Some(gradient) = &mut gradient {
@@ -155,15 +161,17 @@ fn shrink(gradient: &mut [f32], softmaxes: &[Softmax]) {
     }
 }
 
-/// `d_hidden = sums / sum of exponentials + (p - 1) * the target's row of the weight`, where `p` is the target's probability.
+/// `d_hidden = sums / sum of exponentials + (p - 1) * the target's row of the weight`, where `p` is the target's probability. The slope of
+/// the softcap is a factor of the second term, too.
 fn finish_gradient(
     b: &CpuBackend,
-    head: &FrozenLinear,
+    head: Head<'_, CpuBackend>,
     targets: &[u32],
     softmaxes: &[Softmax],
     sums: &[f32],
     d_hidden: ViewMut<'_>,
 ) {
+    let Head { weight: head, softcap } = head;
     let inp = head.inp();
     let piece = b.threads.rows_per_piece(targets.len(), inp);
     let rows = targets.chunks(piece).zip(softmaxes.chunks(piece)).zip(sums.chunks(piece * inp));
@@ -173,7 +181,7 @@ fn finish_gradient(
             d_hidden.chunks(inp).zip(targets).zip(softmaxes).zip(sums.chunks_exact(inp))
         {
             d_hidden.set(&mut scratch, |d_hidden| {
-                head.weight.scaled_row(target as usize, softmax.gradient_of_target(), d_hidden);
+                head.weight.scaled_row(target as usize, softmax.gradient_of_target(softcap), d_hidden);
                 add_product(d_hidden, (1.0 / softmax.sum()) as f32, sums);
             });
         }
@@ -222,9 +230,19 @@ impl Softmax {
         self.max = max;
     }
 
-    /// `p - 1`, the gradient of the loss with respect to the target's logit.
-    fn gradient_of_target(&self) -> f32 {
-        (f64::from(exponential(self.logit - self.max)) / self.sum() - 1.0) as f32
+    /// The same for logits that are capped first. Each exponential is multiplied by the slope of the cap after it is summed.
+    fn meet_capped(&mut self, logits: &mut [f32], target: Option<usize>, cap: f32) {
+        softcap::forward(logits, cap);
+        let mut capped = [0.0; COLUMNS];
+        capped[..logits.len()].copy_from_slice(logits);
+        self.meet(logits, target);
+        softcap::backward(logits, &capped, cap);
+    }
+
+    /// The gradient of the loss with respect to the target's logit before the cap: `p - 1`, times the slope.
+    fn gradient_of_target(&self, softcap: Option<f32>) -> f32 {
+        let gradient = (f64::from(exponential(self.logit - self.max)) / self.sum() - 1.0) as f32;
+        softcap.map_or(gradient, |cap| gradient * softcap::slope(self.logit, cap))
     }
 
     fn sum(&self) -> f64 {
@@ -237,10 +255,14 @@ impl Softmax {
     }
 }
 
-pub(crate) fn logits(b: &CpuBackend, hidden: &Matrix, head: &FrozenLinear, out: &mut Vector) -> Result<()> {
+pub(crate) fn logits(b: &CpuBackend, hidden: &Matrix, head: Head<'_, CpuBackend>, out: &mut Vector) -> Result<()> {
+    let Head { weight: head, softcap } = head;
+    check::softcap("logits", softcap)?;
     shape("logits", "hidden", hidden, hidden.rows, head.inp())?;
     length("logits", "out", out.len(), hidden.rows * head.out())?;
-    let out = MatMut::new(out.data_mut(), hidden.rows, head.out());
-    base(b, hidden.factor(), head, None, out.into());
+    base(b, hidden.factor(), head, None, MatMut::new(out.data_mut(), hidden.rows, head.out()).into());
+    if let Some(cap) = softcap {
+        b.threads.for_each(out.data_mut().chunks_mut(head.out()).collect(), |row| softcap::forward(row, cap));
+    }
     Ok(())
 }

@@ -26,6 +26,7 @@ mod product;
 mod rotary;
 mod rows;
 mod simd;
+mod softcap;
 #[cfg(test)]
 mod tests;
 mod thread_pool;

@@ -9,7 +9,7 @@ use super::memory::Buffer;
 use super::team::{self, Team};
 use super::weights::FrozenLinear;
 use super::{Arg, CudaBackend, Grid, Storage, head, linear, rows};
-use crate::contract::{Divergence, Emd, Result};
+use crate::contract::{Divergence, Emd, Head, Result};
 
 const FILE: &str = "distances";
 
@@ -50,14 +50,20 @@ impl Scratch {
 struct Chunk<'a> {
     b: &'a CudaBackend,
     head: &'a FrozenLinear,
+    softcap: Option<f32>,
     first: usize,
     count: usize,
 }
 
 impl<'a> Chunk<'a> {
-    fn all(b: &'a CudaBackend, head: &'a FrozenLinear, rows: usize) -> impl Iterator<Item = Self> {
+    fn all(
+        b: &'a CudaBackend,
+        head: &'a FrozenLinear,
+        softcap: Option<f32>,
+        rows: usize,
+    ) -> impl Iterator<Item = Self> {
         let size = head::chunk_rows(head.out(), b.storage());
-        (0..rows).step_by(size).map(move |first| Self { b, head, first, count: size.min(rows - first) })
+        (0..rows).step_by(size).map(move |first| Self { b, head, softcap, first, count: size.min(rows - first) })
     }
 
     /// Its rows of a matrix of hidden states.
@@ -69,9 +75,10 @@ impl<'a> Chunk<'a> {
         View::new(buffer.ptr(), self.count, self.head.inp(), self.b.storage())
     }
 
-    /// `out = hidden Wᵀ + bias`.
+    /// `out = cap(hidden Wᵀ + bias)`.
     fn logits(&self, hidden: &Matrix, out: &Buffer) -> Result<()> {
-        self.product(self.of(hidden), self.head.bias_for(Storage::F32), out)
+        self.product(self.of(hidden), self.head.bias_for(Storage::F32), out)?;
+        head::cap(self.b, out.into(), self.count * self.head.out(), self.softcap)
     }
 
     /// `out = directions Wᵀ`.
@@ -100,33 +107,36 @@ pub(super) fn divergence(
     b: &CudaBackend,
     hidden: &Matrix,
     reference: &Matrix,
-    head: &FrozenLinear,
+    head: Head<'_, CudaBackend>,
     kind: Divergence,
     losses: &mut Vector,
     d_hidden: &mut Matrix,
 ) -> Result<()> {
+    let Head { weight: head, softcap } = head;
+    check::softcap("linear_divergence", softcap)?;
     check::distance("linear_divergence", hidden, head.inp(), losses.len(), d_hidden)?;
     shape("linear_divergence", "reference", reference, hidden.rows, hidden.cols)?;
     let scratch = Scratch::new(b, hidden.rows, head)?;
     let Scratch { logits, others, directions, .. } = &scratch;
-    let (stored, vocab) = (scratch.stored(), Arg::U32(head.out() as u32));
-    for chunk in Chunk::all(b, head, hidden.rows) {
+    let (stored, vocab, cap) = (scratch.stored(), Arg::U32(head.out() as u32), head::cap_argument(softcap));
+    for chunk in Chunk::all(b, head, softcap, hidden.rows) {
         let out = Arg::Ptr(losses.at(chunk.first));
-        match kind {
-            Divergence::Mse => {
-                let [x, y] = [hidden, reference].map(|matrix| Arg::Ptr(chunk.of(matrix).ptr));
-                let len = chunk.count * hidden.cols;
-                let args = [x, y, directions.into(), (len as u64).into()];
-                b.launch(FILE, "subtract", true, Grid::elements(len, team::THREADS), &args)?;
-                chunk.project(directions, logits)?;
-                chunk.launch("mean_square", &[logits.into(), out, stored.into(), vocab])?;
-            }
-            Divergence::Kl => {
-                chunk.logits(hidden, logits)?;
-                chunk.logits(reference, others)?;
-                chunk.launch("kl_divergence", &[logits.into(), others.into(), out, stored.into(), vocab])?;
-            }
+        if kind == Divergence::Mse && softcap.is_none() {
+            // Without a cap the logits are linear, so one product gives their differences.
+            let [x, y] = [hidden, reference].map(|matrix| Arg::Ptr(chunk.of(matrix).ptr));
+            let len = chunk.count * hidden.cols;
+            let args = [x, y, directions.into(), (len as u64).into()];
+            b.launch(FILE, "subtract", true, Grid::elements(len, team::THREADS), &args)?;
+            chunk.project(directions, logits)?;
+        } else {
+            chunk.logits(hidden, logits)?;
+            chunk.logits(reference, others)?;
         }
+        let kernel = match kind {
+            Divergence::Mse => "mean_square",
+            Divergence::Kl => "kl_divergence",
+        };
+        chunk.launch(kernel, &[logits.into(), others.into(), out, stored.into(), vocab, cap])?;
         chunk.product_back(stored, chunk.of(d_hidden))?;
     }
     Ok(())
@@ -135,20 +145,22 @@ pub(super) fn divergence(
 pub(super) fn emd(
     b: &CudaBackend,
     hidden: &Matrix,
-    head: &FrozenLinear,
+    head: Head<'_, CudaBackend>,
     targets: &IndexVector,
     kind: Emd,
     distances: &mut Vector,
     d_hidden: &mut Matrix,
 ) -> Result<()> {
+    let Head { weight: head, softcap } = head;
+    check::softcap("linear_emd", softcap)?;
     check::distance("linear_emd", hidden, head.inp(), distances.len(), d_hidden)?;
     length("linear_emd", "targets", targets.len, hidden.rows)?;
     targets.below("linear_emd", "targets", head.out())?;
     let scratch = Scratch::new(b, hidden.rows, head)?;
     let Scratch { logits, others, directions, inverse_norms, .. } = &scratch;
-    let (stored, vocab) = (scratch.stored(), Arg::U32(head.out() as u32));
+    let (stored, vocab, cap) = (scratch.stored(), Arg::U32(head.out() as u32), head::cap_argument(softcap));
     invert_norms(b, head, inverse_norms)?;
-    for chunk in Chunk::all(b, head, hidden.rows) {
+    for chunk in Chunk::all(b, head, softcap, hidden.rows) {
         let targets = Arg::Ptr(targets.buffer.ptr() + (chunk.first * size_of::<u32>()) as u64);
         chunk.logits(hidden, logits)?;
         match kind {
@@ -160,7 +172,7 @@ pub(super) fn emd(
         }
         chunk.project(directions, others)?;
         let (out, exact) = (Arg::Ptr(distances.at(chunk.first)), Arg::U32((kind == Emd::Exact).into()));
-        let args = [logits.into(), others.into(), inverse_norms.into(), targets, out, stored.into(), vocab, exact];
+        let args = [logits.into(), others.into(), inverse_norms.into(), targets, out, stored.into(), vocab, exact, cap];
         chunk.launch("emd", &args)?;
         chunk.product_back(stored, chunk.of(d_hidden))?;
     }

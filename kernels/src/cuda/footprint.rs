@@ -88,7 +88,7 @@ impl Footprint for CudaFootprint {
         [scratch.logits].into_iter().chain(scratch.gradients).collect()
     }
 
-    fn distances(&self, rows: usize, vocab: usize, hidden: usize) -> Vec<usize> {
+    fn distances(&self, rows: usize, vocab: usize, hidden: usize, _: bool) -> Vec<usize> {
         let (sizes, narrow) = distances::scratch(rows, vocab, hidden, self.storage);
         sizes.into_iter().chain(narrow).collect()
     }

@@ -1,14 +1,14 @@
 //! Output head: cross-entropy, log-probabilities and logits.
 //!
 //! Logits are computed for a chunk of rows at a time: a cuBLASLt product in f32, a kernel for the losses and the gradient of the logits,
-//! and a product back. With f32 storage the gradient overwrites the logits.
+//! and a product back. With f32 storage the gradient overwrites the logits. A softcap is one more kernel after the first product.
 
 use super::blas::{Product, View};
 use super::buffers::{IndexVector, Matrix, Vector};
-use super::check::{length, shape};
+use super::check::{self, length, shape};
 use super::weights::FrozenLinear;
 use super::{Arg, CudaBackend, Grid, Storage, linear};
-use crate::contract::Result;
+use crate::contract::{Head, Result};
 
 /// Threads of a block that processes a row of logits, as in normalizer.cuh.
 pub(super) const THREADS: u32 = 1024;
@@ -65,6 +65,23 @@ fn product_with_head(b: &CudaBackend, hidden: View, head: &FrozenLinear, logits:
     b.product(&linear::product(hidden, head.weight.view(b), head.bias_for(Storage::F32), logits))
 }
 
+/// Caps `len` logits at the start of a buffer, in place.
+pub(super) fn cap(b: &CudaBackend, logits: Arg, len: usize, softcap: Option<f32>) -> Result<()> {
+    let Some(cap) = softcap else { return Ok(()) };
+    b.launch(
+        "softcap",
+        "softcap",
+        false,
+        Grid::elements(len.div_ceil(4), THREADS),
+        &[logits, cap.into(), (len as u64).into()],
+    )
+}
+
+/// A softcap as the kernels of gradients take it: 0 stands for none.
+pub(super) fn cap_argument(softcap: Option<f32>) -> Arg {
+    Arg::F32(softcap.unwrap_or(0.0))
+}
+
 /// `d_hidden = d_logits W`. With f32 storage, chunks of the vocabulary are summed in order: the error of one long sum would be too large
 /// for f32. With bf16 storage that error is much smaller than the rounding of the output, which happens once.
 pub(super) fn products_back(d_logits: View, weight: View, d_hidden: View) -> impl Iterator<Item = Product> {
@@ -85,7 +102,7 @@ pub(super) fn products_back(d_logits: View, weight: View, d_hidden: View) -> imp
 pub(super) fn cross_entropy(
     b: &CudaBackend,
     hidden: &Matrix,
-    head: &FrozenLinear,
+    head: Head<'_, CudaBackend>,
     targets: &IndexVector,
     losses: &mut Vector,
     d_hidden: Option<&mut Matrix>,
@@ -99,7 +116,7 @@ pub(super) fn cross_entropy(
 pub(super) fn log_probabilities(
     b: &CudaBackend,
     hidden: &Matrix,
-    head: &FrozenLinear,
+    head: Head<'_, CudaBackend>,
     targets: &IndexVector,
     out: &mut Vector,
 ) -> Result<()> {
@@ -112,13 +129,15 @@ fn by_chunks(
     operation: &'static str,
     b: &CudaBackend,
     hidden: &Matrix,
-    head: &FrozenLinear,
+    head: Head<'_, CudaBackend>,
     targets: &IndexVector,
     out: &mut Vector,
     sign: f32,
     d_hidden: Option<&mut Matrix>,
 ) -> Result<()> {
+    let Head { weight: head, softcap } = head;
     let vocab = head.out();
+    check::softcap(operation, softcap)?;
     shape(operation, "hidden", hidden, hidden.rows, head.inp())?;
     length(operation, "targets", targets.len, hidden.rows)?;
     length(operation, "the result", out.len(), hidden.rows)?;
@@ -131,6 +150,7 @@ fn by_chunks(
     for first in (0..hidden.rows).step_by(chunk) {
         let count = chunk.min(hidden.rows - first);
         product_with_head(b, rows(b, hidden, first, count), head, View::new(logits.ptr(), count, vocab, Storage::F32))?;
+        cap(b, Arg::from(&logits), count * vocab, softcap)?;
         let args = [
             Arg::from(&logits),
             Arg::Ptr(targets.buffer.ptr() + (first * size_of::<u32>()) as u64),
@@ -139,6 +159,7 @@ fn by_chunks(
             (vocab as u32).into(),
             sign.into(),
             (kept as u32).into(),
+            cap_argument(softcap),
         ];
         let grid = Grid::rows(count, THREADS).shared((kept * size_of::<f32>()) as u32);
         b.launch("cross_entropy", "cross_entropy", true, grid, &args)?;
@@ -151,7 +172,9 @@ fn by_chunks(
     Ok(())
 }
 
-pub(super) fn logits(b: &CudaBackend, hidden: &Matrix, head: &FrozenLinear, out: &mut Vector) -> Result<()> {
+pub(super) fn logits(b: &CudaBackend, hidden: &Matrix, head: Head<'_, CudaBackend>, out: &mut Vector) -> Result<()> {
+    let Head { weight: head, softcap } = head;
+    check::softcap("logits", softcap)?;
     shape("logits", "hidden", hidden, hidden.rows, head.inp())?;
     let vocab = head.out();
     length("logits", "out", out.len(), hidden.rows * vocab)?;
@@ -162,7 +185,7 @@ pub(super) fn logits(b: &CudaBackend, hidden: &Matrix, head: &FrozenLinear, out:
         let to = View::new(out.at(first * vocab), count, vocab, Storage::F32);
         product_with_head(b, rows(b, hidden, first, count), head, to)?;
     }
-    Ok(())
+    cap(b, out.into(), hidden.rows * vocab, softcap)
 }
 
 #[cfg(test)]

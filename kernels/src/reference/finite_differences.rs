@@ -4,6 +4,9 @@ use super::*;
 use crate::conformance::Source;
 use crate::{AttentionShape, Direction, Divergence, Emd, GatedActivation, NormKind, PackedLayout};
 
+/// The cap is as large as a typical logit.
+const SOFTCAPS: [Option<f32>; 2] = [None, Some(2.0)];
+
 /// Compares `gradient` with the central differences of `sum(d_out * f(x))` in every element of `x`.
 fn check(what: &str, x: &[f64], d_out: &[f64], gradient: &[f64], f: impl Fn(&[f64]) -> Vec<f64>) {
     assert_eq!(x.len(), gradient.len(), "{what}");
@@ -114,11 +117,14 @@ fn output_head() {
     let mut source = Source::new(6);
     for (inp, vocab, targets) in [(3, 5, vec![0, 4, 2, 2]), (7, 2, vec![1]), (2, 33, vec![32, 0])] {
         let (hidden, w, bias) = (source.reals(inp * targets.len()), source.reals(vocab * inp), source.reals(vocab));
-        let (losses, d_hidden) = cross_entropy(&hidden, &w, vocab, Some(&bias), &targets);
-        let ones = vec![1.0; losses.len()];
-        check("d_hidden", &hidden, &ones, &d_hidden, |h| cross_entropy(h, &w, vocab, Some(&bias), &targets).0);
-        for (loss, log_p) in losses.iter().zip(log_probabilities(&hidden, &w, vocab, Some(&bias), &targets)) {
-            assert!((loss + log_p).abs() < 1e-12);
+        for softcap in SOFTCAPS {
+            let head = Head { weight: &w, bias: Some(&bias), inp, softcap, rounding: Rounding::Exact };
+            let (losses, d_hidden) = head.cross_entropy(&hidden, &targets);
+            let ones = vec![1.0; losses.len()];
+            check("d_hidden", &hidden, &ones, &d_hidden, |h| head.cross_entropy(h, &targets).0);
+            for (loss, log_p) in losses.iter().zip(head.log_probabilities(&hidden, &targets)) {
+                assert!((loss + log_p).abs() < 1e-12);
+            }
         }
     }
 }
@@ -135,13 +141,15 @@ fn row_selection() {
 fn distances_at_the_head() {
     let mut source = Source::new(20);
     let (weight, bias, x, other) = (source.reals(7 * 4), source.reals(7), source.reals(3 * 4), source.reals(3 * 4));
-    let head = Head { weight: &weight, bias: Some(&bias), inp: 4, rounding: Rounding::Exact };
-    for kind in [Divergence::Mse, Divergence::Kl] {
-        let f = |x: &[f64]| head.divergence(x, &other, kind);
-        check(&format!("{kind:?}"), &x, &[1.0; 3], &f(&x).1, |x| f(x).0);
-    }
-    for kind in [Emd::LowerBound, Emd::Exact] {
-        let f = |x: &[f64]| head.emd(x, &[6, 0, 3], kind);
-        check(&format!("{kind:?}"), &x, &[1.0; 3], &f(&x).1, |x| f(x).0);
+    for softcap in SOFTCAPS {
+        let head = Head { weight: &weight, bias: Some(&bias), inp: 4, softcap, rounding: Rounding::Exact };
+        for kind in [Divergence::Mse, Divergence::Kl] {
+            let f = |x: &[f64]| head.divergence(x, &other, kind);
+            check(&format!("{kind:?}"), &x, &[1.0; 3], &f(&x).1, |x| f(x).0);
+        }
+        for kind in [Emd::LowerBound, Emd::Exact] {
+            let f = |x: &[f64]| head.emd(x, &[6, 0, 3], kind);
+            check(&format!("{kind:?}"), &x, &[1.0; 3], &f(&x).1, |x| f(x).0);
+        }
     }
 }

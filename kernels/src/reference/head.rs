@@ -1,12 +1,76 @@
 //! The output head and cross-entropy.
 
+use super::Rounding;
 use super::linear::{LinearShape, linear};
 
-/// `hidden Wᵀ + bias`, `[rows, vocab]`.
-#[must_use]
-pub fn logits(hidden: &[f64], rows: usize, weight: &[f64], vocab: usize, bias: Option<&[f64]>) -> Vec<f64> {
-    let shape = LinearShape { rows, inp: hidden.len() / rows, out: vocab };
-    linear(shape, hidden, weight, bias, None).0
+/// An output head. Its losses and distances come with the gradient of their sum with respect to the hidden states.
+#[derive(Clone, Copy, Debug)]
+pub struct Head<'a> {
+    /// `[vocab, hidden]`.
+    pub weight: &'a [f64],
+    /// `[vocab]`.
+    pub bias: Option<&'a [f64]>,
+    /// The hidden size.
+    pub inp: usize,
+    /// See [`crate::Head::softcap`].
+    pub softcap: Option<f32>,
+    /// Of the tensors that an unfused implementation stores.
+    pub rounding: Rounding,
+}
+
+impl Head<'_> {
+    /// `cap(hidden Wᵀ + bias)`, `[rows, vocab]`.
+    #[must_use]
+    pub fn logits(&self, hidden: &[f64]) -> Vec<f64> {
+        let shape = LinearShape { rows: hidden.len() / self.inp, inp: self.inp, out: self.weight.len() / self.inp };
+        let capped = |logit: f64| self.softcap.map(f64::from).map_or(logit, |cap| cap * (logit / cap).tanh());
+        let (logits, _) = linear(shape, hidden, self.weight, self.bias, None);
+        logits.into_iter().map(|logit| self.rounding.round(capped(logit))).collect()
+    }
+
+    /// `log p(targets[n] | hidden[n])`.
+    #[must_use]
+    pub fn log_probabilities(&self, hidden: &[f64], targets: &[u32]) -> Vec<f64> {
+        self.rows(hidden).zip(targets).map(|(logits, &target)| logits[target as usize] - log_sum_exp(&logits)).collect()
+    }
+
+    /// `(losses, d_hidden)`.
+    #[must_use]
+    pub fn cross_entropy(&self, hidden: &[f64], targets: &[u32]) -> (Vec<f64>, Vec<f64>) {
+        let losses: Vec<f64> = self.log_probabilities(hidden, targets).into_iter().map(|log_p| -log_p).collect();
+        let d_hidden = self.cross_entropy_gradient(hidden, targets, &losses);
+        (losses, d_hidden)
+    }
+
+    /// `d_hidden` of [`Head::cross_entropy`], computed from given losses: `losses[n] + logits[n][targets[n]]` is the log-sum-exp of row `n`.
+    #[must_use]
+    pub fn cross_entropy_gradient(&self, hidden: &[f64], targets: &[u32], losses: &[f64]) -> Vec<f64> {
+        let rows = self.rows(hidden).zip(targets).zip(losses);
+        rows.flat_map(|((logits, &target), loss)| {
+            let log_sum_exp = loss + logits[target as usize];
+            let mut d_logits: Vec<f64> =
+                logits.iter().map(|logit| self.rounding.round((logit - log_sum_exp).exp())).collect();
+            d_logits[target as usize] -= 1.0;
+            self.backward(&logits, &d_logits)
+        })
+        .collect()
+    }
+
+    /// The logits, row by row.
+    pub(super) fn rows(&self, hidden: &[f64]) -> impl Iterator<Item = Vec<f64>> {
+        hidden.chunks_exact(self.inp).map(|row| self.logits(row))
+    }
+
+    /// The gradient of one hidden state, from its logits and their gradient.
+    pub(super) fn backward(&self, logits: &[f64], d_logits: &[f64]) -> Vec<f64> {
+        let slope = |logit: f64| self.softcap.map_or(1.0, |cap| 1.0 - (logit / f64::from(cap)).powi(2));
+        let d_uncapped: Vec<f64> = logits.iter().zip(d_logits).map(|(&logit, d)| d * slope(logit)).collect();
+        self.stored(&weighted_sum(&self.stored(&d_uncapped), self.weight))
+    }
+
+    pub(super) fn stored(&self, values: &[f64]) -> Vec<f64> {
+        values.iter().map(|&value| self.rounding.round(value)).collect()
+    }
 }
 
 pub(super) fn log_sum_exp(logits: &[f64]) -> f64 {
@@ -14,56 +78,11 @@ pub(super) fn log_sum_exp(logits: &[f64]) -> f64 {
     max + logits.iter().map(|logit| (logit - max).exp()).sum::<f64>().ln()
 }
 
-/// `log p(targets[n] | hidden[n])`.
-#[must_use]
-pub fn log_probabilities(
-    hidden: &[f64],
-    weight: &[f64],
-    vocab: usize,
-    bias: Option<&[f64]>,
-    targets: &[u32],
-) -> Vec<f64> {
-    let logits = logits(hidden, targets.len(), weight, vocab, bias);
-    let rows = logits.chunks_exact(vocab).zip(targets);
-    rows.map(|(logits, &target)| logits[target as usize] - log_sum_exp(logits)).collect()
-}
-
-/// `(losses, d_hidden)`: the gradient is of the sum of the losses.
-#[must_use]
-pub fn cross_entropy(
-    hidden: &[f64],
-    weight: &[f64],
-    vocab: usize,
-    bias: Option<&[f64]>,
-    targets: &[u32],
-) -> (Vec<f64>, Vec<f64>) {
-    let losses: Vec<f64> =
-        log_probabilities(hidden, weight, vocab, bias, targets).into_iter().map(|log_p| -log_p).collect();
-    let d_hidden = cross_entropy_gradient(hidden, weight, vocab, bias, targets, &losses);
-    (losses, d_hidden)
-}
-
-/// `d_hidden` of [`cross_entropy`], computed from given losses: `losses[n] + logits[n][targets[n]]` is the log-sum-exp of row `n`.
-#[must_use]
-pub fn cross_entropy_gradient(
-    hidden: &[f64],
-    weight: &[f64],
-    vocab: usize,
-    bias: Option<&[f64]>,
-    targets: &[u32],
-    losses: &[f64],
-) -> Vec<f64> {
-    let inp = hidden.len() / targets.len();
-    let logits = logits(hidden, targets.len(), weight, vocab, bias);
-    let mut d_hidden = vec![0.0; hidden.len()];
-    for (n, (logits, &target)) in logits.chunks_exact(vocab).zip(targets).enumerate() {
-        let log_sum_exp = losses[n] + logits[target as usize];
-        for (word, logit) in logits.iter().enumerate() {
-            let d_logit = (logit - log_sum_exp).exp() - if word == target as usize { 1.0 } else { 0.0 };
-            for i in 0..inp {
-                d_hidden[n * inp + i] += d_logit * weight[word * inp + i];
-            }
-        }
+/// The sum of the rows of a matrix, each times its weight.
+pub(super) fn weighted_sum(weights: &[f64], rows: &[f64]) -> Vec<f64> {
+    let mut sum = vec![0.0; rows.len() / weights.len()];
+    for (weight, row) in weights.iter().zip(rows.chunks_exact(sum.len())) {
+        sum.iter_mut().zip(row).for_each(|(sum, x)| *sum += weight * x);
     }
-    d_hidden
+    sum
 }

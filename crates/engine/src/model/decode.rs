@@ -123,7 +123,7 @@ impl<B: Backend> Decoder<B> {
     /// When the device fails.
     pub fn logits(&self, hidden: &B::Activations, rows: usize) -> Result<Vec<f32>, WorkerError> {
         let mut logits = self.backend.reals(rows * self.architecture.vocab_size)?;
-        self.backend.logits(hidden, &self.head, &mut logits)?;
+        self.backend.logits(hidden, self.head(), &mut logits)?;
         Ok(self.backend.read_reals(&logits)?)
     }
 }

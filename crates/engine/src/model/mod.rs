@@ -22,7 +22,7 @@ pub use load::Weights;
 use crate::lora::Adapter;
 use crate::progress::Progress;
 use ballast_basemodel::{Architecture, Projection};
-use ballast_kernels::{AttentionShape, Backend, GatedActivation, NormKind};
+use ballast_kernels::{AttentionShape, Backend, GatedActivation, Head, NormKind};
 use norms::OutputNorm;
 use std::sync::Arc;
 
@@ -86,8 +86,8 @@ impl<B: Backend> Decoder<B> {
 
     /// The output head.
     #[must_use]
-    pub fn head(&self) -> &B::Linear {
-        &self.head
+    pub fn head(&self) -> Head<'_, B> {
+        Head { weight: &self.head, softcap: None }
     }
 
     fn width(&self, projection: Projection) -> usize {

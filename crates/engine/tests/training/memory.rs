@@ -260,7 +260,7 @@ impl Footprint for Bf16 {
         vec![chunk * vocab * 4, chunk * vocab * 2]
     }
 
-    fn distances(&self, rows: usize, vocab: usize, hidden: usize) -> Vec<usize> {
+    fn distances(&self, rows: usize, vocab: usize, hidden: usize, _: bool) -> Vec<usize> {
         self.cross_entropy(rows, vocab, hidden).repeat(2)
     }
 }

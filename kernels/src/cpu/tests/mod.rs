@@ -4,7 +4,7 @@ mod shared_prefix;
 
 use super::{CpuBackend, Isa};
 use crate::conformance::{Precision, Source, distances, families, short_families};
-use crate::{AttentionShape, Backend, Buffers, Footprint, FrozenWeights, Layers, PackedLayout, Storage};
+use crate::{AttentionShape, Backend, Buffers, Footprint, FrozenWeights, Head, Layers, PackedLayout, Storage};
 
 crate::conformance_suite!(one_thread, CpuBackend::new(1).unwrap(), Precision::F32);
 crate::conformance_suite!(two_threads, CpuBackend::new(2).unwrap(), Precision::F32);
@@ -113,22 +113,25 @@ fn logits_never_exist_whole() {
     let (mut losses, mut d_x) = (b.reals(rows).unwrap(), b.activations(rows, hidden).unwrap());
     let before = b.memory().in_use;
     b.reset_peak_memory();
-    b.linear_cross_entropy(&x, &head, &targets, &mut losses, Some(&mut d_x)).unwrap();
+    b.linear_cross_entropy(&x, Head::uncapped(&head), &targets, &mut losses, Some(&mut d_x)).unwrap();
     let scratch = b.memory().peak - before;
     assert!(scratch <= 5 << 20, "{scratch} bytes");
 }
 
 #[test]
 fn distances_go_through_the_rows_in_chunks() {
-    let b = CpuBackend::new(2).unwrap();
     let (rows, hidden, vocab) = (1100, 4, 200);
-    for comparison in distances::random(&b, &mut Source::new(4), (rows, hidden, vocab, true)) {
-        comparison.check(Precision::F32);
+    for softcap in [None, Some(2.0)] {
+        let b = CpuBackend::new(2).unwrap();
+        for comparison in distances::random(&b, &mut Source::new(4), (rows, hidden, vocab, true), softcap) {
+            comparison.check(Precision::F32);
+        }
+        let planned: usize = b.footprint().distances(rows, vocab, hidden, softcap.is_some()).iter().sum();
+        let peak = b.memory().peak;
+        let operands = 4 * rows * hidden * size_of::<f32>();
+        assert!((planned..planned + operands).contains(&peak), "{peak} bytes, {planned} planned");
+        assert!(peak < rows * vocab * size_of::<f32>());
     }
-    let (peak, planned) = (b.memory().peak, b.footprint().distances(rows, vocab, hidden).iter().sum::<usize>());
-    let operands = 4 * rows * hidden * size_of::<f32>();
-    assert!((planned..planned + operands).contains(&peak), "{peak} bytes, {planned} planned");
-    assert!(peak < rows * vocab * size_of::<f32>());
 }
 
 /// If a model is certain, the target's probability is nearly one, and the other tokens contribute little to the gradient. The target must
@@ -147,7 +150,7 @@ fn gradients_of_sure_rows_and_impossible_tokens() {
     let (mut losses, mut d_x) = (b.reals(1).unwrap(), b.activations(1, hidden).unwrap());
     let targets = b.upload_indices(&[target as u32]).unwrap();
     let stored = b.upload_activations(&x, 1, hidden).unwrap();
-    b.linear_cross_entropy(&stored, &head, &targets, &mut losses, Some(&mut d_x)).unwrap();
+    b.linear_cross_entropy(&stored, Head::uncapped(&head), &targets, &mut losses, Some(&mut d_x)).unwrap();
 
     let logit = |row: usize| {
         let products = weight[row * hidden..].iter().zip(&x).map(|(w, x)| f64::from(*w) * f64::from(*x));

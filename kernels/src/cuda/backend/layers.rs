@@ -1,7 +1,7 @@
 //! [`Layers`] of the CUDA backend.
 
 use crate::contract::{
-    AttentionShape, Direction, Divergence, Emd, GatedActivation, Layers, LoraPath, NormKind, Result, Target,
+    AttentionShape, Direction, Divergence, Emd, GatedActivation, Head, Layers, LoraPath, NormKind, Result, Target,
 };
 use crate::cuda::buffers::{IndexVector, Matrix, Packing, Vector};
 use crate::cuda::weights::{FrozenLinear, RotaryTable, Table};
@@ -134,7 +134,7 @@ impl Layers for CudaBackend {
     fn linear_cross_entropy(
         &self,
         hidden: &Matrix,
-        head: &FrozenLinear,
+        head: Head<'_, Self>,
         targets: &IndexVector,
         losses: &mut Vector,
         d_hidden: Option<&mut Matrix>,
@@ -145,7 +145,7 @@ impl Layers for CudaBackend {
     fn log_probabilities(
         &self,
         hidden: &Matrix,
-        head: &FrozenLinear,
+        head: Head<'_, Self>,
         targets: &IndexVector,
         out: &mut Vector,
     ) -> Result<()> {
@@ -156,7 +156,7 @@ impl Layers for CudaBackend {
         &self,
         hidden: &Matrix,
         reference: &Matrix,
-        head: &FrozenLinear,
+        head: Head<'_, Self>,
         kind: Divergence,
         losses: &mut Vector,
         d_hidden: &mut Matrix,
@@ -167,7 +167,7 @@ impl Layers for CudaBackend {
     fn linear_emd(
         &self,
         hidden: &Matrix,
-        head: &FrozenLinear,
+        head: Head<'_, Self>,
         targets: &IndexVector,
         kind: Emd,
         distances: &mut Vector,
@@ -176,7 +176,7 @@ impl Layers for CudaBackend {
         distances::emd(self, hidden, head, targets, kind, distances, d_hidden)
     }
 
-    fn logits(&self, hidden: &Matrix, head: &FrozenLinear, out: &mut Vector) -> Result<()> {
+    fn logits(&self, hidden: &Matrix, head: Head<'_, Self>, out: &mut Vector) -> Result<()> {
         head::logits(self, hidden, head, out)
     }
 }

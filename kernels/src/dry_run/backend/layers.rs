@@ -1,7 +1,8 @@
 //! [`Layers`] of the dry run.
 
+use crate::check;
 use crate::contract::{
-    AttentionShape, Direction, Divergence, Emd, GatedActivation, Layers, LoraPath, NormKind, Result, Target,
+    AttentionShape, Direction, Divergence, Emd, GatedActivation, Head, Layers, LoraPath, NormKind, Result, Target,
 };
 use crate::dry_run::{DryRun, Held, Linear, Matrix, Table, Vector};
 use crate::footprint::{Footprint, LowRank};
@@ -128,45 +129,53 @@ impl<F: Footprint> Layers for DryRun<F> {
     fn linear_cross_entropy(
         &self,
         hidden: &Matrix,
-        head: &Linear,
+        head: Head<'_, Self>,
         _: &Vector,
         _: &mut Vector,
         _: Option<&mut Matrix>,
     ) -> Result<()> {
-        self.scratch(&self.footprint.cross_entropy(hidden.rows, head.weight.rows, head.weight.cols))
+        check::softcap("linear_cross_entropy", head.softcap)?;
+        let Table { rows: vocab, cols, .. } = head.weight.weight;
+        self.scratch(&self.footprint.cross_entropy(hidden.rows, vocab, cols))
     }
 
     /// Takes no more memory than cross-entropy.
-    fn log_probabilities(&self, hidden: &Matrix, head: &Linear, _: &Vector, _: &mut Vector) -> Result<()> {
-        self.scratch(&self.footprint.cross_entropy(hidden.rows, head.weight.rows, head.weight.cols))
+    fn log_probabilities(&self, hidden: &Matrix, head: Head<'_, Self>, _: &Vector, _: &mut Vector) -> Result<()> {
+        check::softcap("log_probabilities", head.softcap)?;
+        let Table { rows: vocab, cols, .. } = head.weight.weight;
+        self.scratch(&self.footprint.cross_entropy(hidden.rows, vocab, cols))
     }
 
     fn linear_divergence(
         &self,
         hidden: &Matrix,
         _: &Matrix,
-        head: &Linear,
+        head: Head<'_, Self>,
         _: Divergence,
         _: &mut Vector,
         _: &mut Matrix,
     ) -> Result<()> {
-        self.scratch(&self.footprint.distances(hidden.rows, head.weight.rows, head.weight.cols))
+        check::softcap("linear_divergence", head.softcap)?;
+        let Table { rows: vocab, cols, .. } = head.weight.weight;
+        self.scratch(&self.footprint.distances(hidden.rows, vocab, cols, head.softcap.is_some()))
     }
 
     fn linear_emd(
         &self,
         hidden: &Matrix,
-        head: &Linear,
+        head: Head<'_, Self>,
         _: &Vector,
         _: Emd,
         _: &mut Vector,
         _: &mut Matrix,
     ) -> Result<()> {
-        self.scratch(&self.footprint.distances(hidden.rows, head.weight.rows, head.weight.cols))
+        check::softcap("linear_emd", head.softcap)?;
+        let Table { rows: vocab, cols, .. } = head.weight.weight;
+        self.scratch(&self.footprint.distances(hidden.rows, vocab, cols, head.softcap.is_some()))
     }
 
-    fn logits(&self, _: &Matrix, _: &Linear, _: &mut Vector) -> Result<()> {
-        Ok(())
+    fn logits(&self, _: &Matrix, head: Head<'_, Self>, _: &mut Vector) -> Result<()> {
+        check::softcap("logits", head.softcap)
     }
 }
 

@@ -5,52 +5,37 @@ mod tests;
 #[cfg(test)]
 mod transport;
 
-use super::Rounding;
-use super::head::{log_sum_exp, logits};
+use super::head::{Head, log_sum_exp, weighted_sum};
 use crate::{Divergence, Emd};
-
-/// An output head. Its methods return a distance for each row of hidden states, and the gradient of their sum.
-#[derive(Clone, Copy, Debug)]
-pub struct Head<'a> {
-    /// `[vocab, hidden]`.
-    pub weight: &'a [f64],
-    /// `[vocab]`.
-    pub bias: Option<&'a [f64]>,
-    /// The hidden size.
-    pub inp: usize,
-    /// Of the tensors that an unfused implementation stores.
-    pub rounding: Rounding,
-}
 
 impl Head<'_> {
     /// See [`crate::Layers::linear_divergence`].
     #[must_use]
     pub fn divergence(&self, hidden: &[f64], reference: &[f64], kind: Divergence) -> (Vec<f64>, Vec<f64>) {
-        let rows = hidden.chunks_exact(self.inp).zip(reference.chunks_exact(self.inp));
-        self.backward(rows.map(|(hidden, reference)| divergence(&self.logits(hidden), &self.logits(reference), kind)))
+        self.distances(hidden, self.rows(reference), |logits, reference| divergence(logits, &reference, kind))
     }
 
     /// See [`crate::Layers::linear_emd`].
     #[must_use]
     pub fn emd(&self, hidden: &[f64], targets: &[u32], kind: Emd) -> (Vec<f64>, Vec<f64>) {
         let units = self.stored(&unit_rows(self.weight, self.inp));
-        let rows = hidden.chunks_exact(self.inp).zip(targets);
-        self.backward(rows.map(|(hidden, &target)| emd(&self.logits(hidden), &units, target as usize, kind)))
+        self.distances(hidden, targets.iter(), |logits, &target| emd(logits, &units, target as usize, kind))
     }
 
-    fn stored(&self, values: &[f64]) -> Vec<f64> {
-        values.iter().map(|&value| self.rounding.round(value)).collect()
-    }
-
-    fn logits(&self, row: &[f64]) -> Vec<f64> {
-        self.stored(&logits(row, 1, self.weight, self.weight.len() / self.inp, self.bias))
-    }
-
-    /// From the distance of each row and its gradient with respect to the logits.
-    fn backward(&self, rows: impl Iterator<Item = (f64, Vec<f64>)>) -> (Vec<f64>, Vec<f64>) {
-        let (distances, d_hidden): (Vec<_>, Vec<_>) =
-            rows.map(|(distance, d_logits)| (distance, weighted_sum(&self.stored(&d_logits), self.weight))).unzip();
-        (self.stored(&distances), self.stored(&d_hidden.concat()))
+    /// `of_row` gives the distance from a row of logits to its goal, and the gradient with respect to the logits.
+    fn distances<T>(
+        &self,
+        hidden: &[f64],
+        goals: impl Iterator<Item = T>,
+        of_row: impl Fn(&[f64], T) -> (f64, Vec<f64>),
+    ) -> (Vec<f64>, Vec<f64>) {
+        let (mut distances, mut d_hidden) = (Vec::new(), Vec::new());
+        for (logits, goal) in self.rows(hidden).zip(goals) {
+            let (distance, d_logits) = of_row(&logits, goal);
+            distances.push(self.rounding.round(distance));
+            d_hidden.extend(self.backward(&logits, &d_logits));
+        }
+        (distances, d_hidden)
     }
 }
 
@@ -91,15 +76,6 @@ fn lower_bound(a: &[f64], b: &[f64]) -> f64 {
 fn unit_rows(weight: &[f64], inp: usize) -> Vec<f64> {
     let rows = weight.chunks_exact(inp).map(|row| (row, dot(row, row).sqrt().max(Emd::LEAST_NORM.into())));
     rows.flat_map(|(row, norm)| row.iter().map(move |x| x / norm)).collect()
-}
-
-/// The sum of the rows of a matrix, each times its weight.
-fn weighted_sum(weights: &[f64], rows: &[f64]) -> Vec<f64> {
-    let mut sum = vec![0.0; rows.len() / weights.len()];
-    for (weight, row) in weights.iter().zip(rows.chunks_exact(sum.len())) {
-        sum.iter_mut().zip(row).for_each(|(sum, x)| *sum += weight * x);
-    }
-    sum
 }
 
 fn softmax(logits: &[f64]) -> Vec<f64> {

@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::conformance::Source;
+use crate::reference::Rounding;
 
 /// Three tokens: the second is orthogonal to the first, the third opposite.
 const TOKENS: [f64; 6] = [1.0, 0.0, 0.0, 1.0, -1.0, 0.0];
@@ -110,4 +111,15 @@ fn divergences_of_two_tokens() {
     // From (1/2, 1/2) to (1/4, 3/4). The other direction gives 0.1308.
     let (kl, gradient) = divergence(&[0.0, 3_f64.ln()], &[7.0, 7.0], Divergence::Kl);
     assert_close(&[kl, gradient[0], gradient[1]], &[0.143_841_036_225_890_4, -0.25, 0.25]);
+}
+
+/// `tanh(ln 2) = 3/5` and `tanh(ln 3) = 4/5`, so the slopes are 16/25 and 9/25.
+#[test]
+fn a_softcap_acts_on_the_logits_of_both_models() {
+    let head =
+        Head { weight: &[1.0, 0.0, 0.0, 1.0], bias: None, inp: 2, softcap: Some(5.0), rounding: Rounding::Exact };
+    let hidden = [5.0 * 2_f64.ln(), -5.0 * 3_f64.ln()];
+    assert_close(&head.logits(&hidden), &[3.0, -4.0]);
+    let (mse, gradient) = head.divergence(&hidden, &[0.0, 1e3], Divergence::Mse);
+    assert_close(&[mse[0], gradient[0], gradient[1]], &[45.0, 3.0 * 0.64, -9.0 * 0.36]);
 }

@@ -2,7 +2,7 @@
 
 use crate::check::{below, ensure, length, shape};
 use crate::contract::{
-    AttentionShape, Direction, Divergence, Emd, GatedActivation, Layers, LoraPath, NormKind, Result, Target,
+    AttentionShape, Direction, Divergence, Emd, GatedActivation, Head, Layers, LoraPath, NormKind, Result, Target,
 };
 use crate::reference;
 use crate::reference::backend::buffers::{FrozenLinear, Matrix, Packing, RotaryTable, Table};
@@ -179,7 +179,7 @@ impl Layers for ReferenceBackend {
     fn linear_cross_entropy(
         &self,
         hidden: &Matrix,
-        head: &FrozenLinear,
+        head: Head<'_, Self>,
         targets: &Vec<u32>,
         losses: &mut Vec<f64>,
         d_hidden: Option<&mut Matrix>,
@@ -190,7 +190,7 @@ impl Layers for ReferenceBackend {
     fn log_probabilities(
         &self,
         hidden: &Matrix,
-        head: &FrozenLinear,
+        head: Head<'_, Self>,
         targets: &Vec<u32>,
         out: &mut Vec<f64>,
     ) -> Result<()> {
@@ -201,7 +201,7 @@ impl Layers for ReferenceBackend {
         &self,
         hidden: &Matrix,
         reference: &Matrix,
-        head: &FrozenLinear,
+        head: Head<'_, Self>,
         kind: Divergence,
         losses: &mut Vec<f64>,
         d_hidden: &mut Matrix,
@@ -212,7 +212,7 @@ impl Layers for ReferenceBackend {
     fn linear_emd(
         &self,
         hidden: &Matrix,
-        head: &FrozenLinear,
+        head: Head<'_, Self>,
         targets: &Vec<u32>,
         kind: Emd,
         distances: &mut Vec<f64>,
@@ -221,7 +221,7 @@ impl Layers for ReferenceBackend {
         head::emd(self, hidden, head, targets, kind, distances, d_hidden)
     }
 
-    fn logits(&self, hidden: &Matrix, head: &FrozenLinear, out: &mut Vec<f64>) -> Result<()> {
+    fn logits(&self, hidden: &Matrix, head: Head<'_, Self>, out: &mut Vec<f64>) -> Result<()> {
         head::logits(hidden, head, out)
     }
 }
