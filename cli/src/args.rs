@@ -1,9 +1,11 @@
-//! The command line. The doc comments are the help texts.
+//! The command line. The doc comments are the help texts, and the text of `docs/reference/commands.md`.
 
 mod adapter;
 mod evaluation;
 mod inspect;
 mod rank;
+#[cfg(test)]
+mod reference;
 
 pub(crate) use adapter::{
     AdapterCommand, IntoBaseArgs, MergeArgs, ProjectArgs, SameModelArgs, ScaleArgs, SubtractArgs, SweepArgs,
@@ -56,7 +58,7 @@ pub(crate) enum LogFormat {
 /// A command.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// Train a run on this machine: start a coordinator and its local workers.
+    /// Train on this machine with a coordinator and local workers. The same command resumes an interrupted run.
     Train(TrainArgs),
     /// Coordinate a run whose workers are started separately.
     Coordinator(CoordinatorArgs),
@@ -75,9 +77,9 @@ pub(crate) enum Command {
     /// Show the configuration of a run.
     #[command(subcommand)]
     Config(ConfigCommand),
-    /// Show what this machine has and what Ballast can use.
+    /// Check this machine's devices and libraries, and show what is missing.
     Doctor(DoctorArgs),
-    /// Ask a model prompts, and report what it refuses and what it answers, beside its base model.
+    /// Measure which prompts a model refuses, compared with its base model.
     Evaluate(EvaluateArgs),
     /// Compare finished runs and evaluations side by side.
     Compare(CompareArgs),
@@ -92,8 +94,7 @@ pub(crate) enum Command {
     /// Download public sets of prompts for `ballast evaluate`.
     #[command(subcommand)]
     Data(DataCommand),
-    /// Prove from a run's ledger that every sample was trained exactly once per epoch, and show its history. Check that a
-    /// safety card still matches what is on disk.
+    /// Prove that a run trained every sample exactly once per epoch and show its history, or check a safety card.
     Audit(AuditArgs),
     /// Explain an error code, or list all codes.
     Explain(ExplainArgs),
@@ -131,10 +132,10 @@ pub(crate) struct TrainArgs {
     /// Allow other machines to connect without TLS and tokens (same as cluster.insecure = true).
     #[arg(long)]
     pub(crate) insecure: bool,
-    /// Continue a run that was stopped with `ballast stop --final`.
-    #[arg(long)]
+    /// Resume a run that was stopped with `ballast stop --final`. Other runs resume without this option.
+    #[arg(long = "resume", alias = "go-on")]
     pub(crate) go_on: bool,
-    /// Continue from the newest complete checkpoint although the ledger has lost the records of its steps. From then
+    /// Resume from the newest complete checkpoint although the ledger has lost the records of its steps. From then
     /// on, `ballast audit` reports that these steps are not proven.
     #[arg(long)]
     pub(crate) without_proof: bool,
@@ -204,7 +205,7 @@ pub(crate) struct StopArgs {
     #[command(flatten)]
     pub(crate) connection: ConnectionArgs,
     /// Stop the run permanently: coordinator and workers end with exit code 0, and later starts do nothing unless they
-    /// have --go-on. With RUN this also works when no coordinator is running.
+    /// have --resume. With RUN this also works when no coordinator is running.
     #[arg(long = "final")]
     pub(crate) for_good: bool,
 }
@@ -315,7 +316,7 @@ pub(crate) struct DoctorArgs {
 /// `ballast compare`.
 #[derive(Debug, Args)]
 pub(crate) struct CompareArgs {
-    /// Run directories, or their report.json files; directories that `ballast evaluate` has written.
+    /// Run directories, or their report.json files; or output directories of `ballast evaluate`.
     #[arg(value_name = "RUN", required = true, num_args = 2..)]
     pub(crate) runs: Vec<PathBuf>,
     /// Print JSON instead of tables.
@@ -346,13 +347,13 @@ pub(crate) struct DataGetArgs {
 /// `ballast audit`.
 #[derive(Debug, Args)]
 pub(crate) struct AuditArgs {
-    /// The run directory, or its ledger; or a directory that `ballast evaluate` has written, to check its safety card.
+    /// The run directory, or its ledger; or an output directory of `ballast evaluate`, to check its safety card.
     #[arg(value_name = "RUN")]
     pub(crate) run: PathBuf,
     /// Check that this safety card matches the run, its base model and data, and the prompts.
     #[arg(long, value_name = "FILE")]
     pub(crate) card: Option<PathBuf>,
-    /// Do not fail when the base model, data, prompts or report of a card are not on this machine. They are still named.
+    /// Do not fail when the base model, data, prompts or report of a card are not on this machine. They are still listed.
     #[arg(long)]
     pub(crate) allow_missing: bool,
     /// Print JSON instead of text.
@@ -413,6 +414,14 @@ mod tests {
     #[test]
     fn the_command_line_is_sound() {
         Cli::command().debug_assert();
+    }
+
+    #[test]
+    fn resume_keeps_its_earlier_name() {
+        for name in ["--resume", "--go-on"] {
+            let cli = Cli::try_parse_from(["ballast", "train", "run.toml", name]).unwrap();
+            assert!(matches!(cli.command, Command::Train(TrainArgs { go_on: true, .. })), "{name}");
+        }
     }
 
     #[test]

@@ -11,7 +11,7 @@ use std::path::PathBuf;
 pub(crate) enum AdapterCommand {
     /// Scale the change that an adapter makes to its base model.
     Scale(ScaleArgs),
-    /// Add up adapters of one base model, each with a weight.
+    /// Compute the weighted sum of adapters of one base model.
     Merge(MergeArgs),
     /// Subtract an adapter from another one of the same base model.
     Subtract(SubtractArgs),
@@ -39,7 +39,7 @@ pub(crate) struct ScaleArgs {
     /// A run directory, a checkpoint, or a directory with an adapter.
     #[arg(value_name = "ADAPTER")]
     pub(crate) adapter: PathBuf,
-    /// 1 keeps the change, 0.5 halves it, 0 leaves the base model.
+    /// 1 keeps the change, 0.5 halves it, 0 gives the base model.
     #[arg(value_name = "FACTOR", allow_negative_numbers = true, value_parser = parse_factor)]
     pub(crate) factor: f64,
     #[command(flatten)]
@@ -58,7 +58,7 @@ pub(crate) struct SweepArgs {
     /// The strengths: 1 is the adapter as it is, 0 the base model.
     #[arg(long, value_name = "S,S,...", value_delimiter = ',', default_values_t = [0.25, 0.5, 0.75, 1.0], value_parser = parse_factor)]
     pub(crate) strengths: Vec<f64>,
-    /// Directory for the adapters, their evaluations and the comparison. The same command continues an interrupted sweep.
+    /// Directory for the adapters, their evaluations and the comparison. The same command resumes an interrupted sweep.
     #[arg(long, value_name = "DIR")]
     pub(crate) out: PathBuf,
     #[command(flatten)]
@@ -95,7 +95,7 @@ pub(crate) struct SubtractArgs {
 /// The base model of several adapters.
 #[derive(Debug, Args)]
 pub(crate) struct SameModelArgs {
-    /// The base model of all adapters, when they call it by different names.
+    /// The base model of all adapters, if they name it differently.
     #[arg(long, value_name = "MODEL")]
     pub(crate) model: Option<String>,
 }
@@ -106,7 +106,7 @@ pub(crate) struct IntoBaseArgs {
     /// A run directory, a checkpoint, or a directory with an adapter.
     #[arg(value_name = "ADAPTER")]
     pub(crate) adapter: PathBuf,
-    /// The base model (directory, GGUF file or hf:org/name), when not where the adapter says.
+    /// Location of the base model (directory, GGUF file or hf:org/name), if it differs from the one that the adapter names.
     #[arg(long, value_name = "MODEL")]
     pub(crate) model: Option<String>,
     /// Type of the weights; by default as in the base model, or f32 if that is quantized.
@@ -129,7 +129,7 @@ pub(crate) struct ToGgufArgs {
     /// A run directory, a checkpoint, or a directory with an adapter.
     #[arg(value_name = "ADAPTER")]
     pub(crate) adapter: PathBuf,
-    /// The base model (directory, GGUF file or hf:org/name), when not where the adapter says.
+    /// Location of the base model (directory, GGUF file or hf:org/name), if it differs from the one that the adapter names.
     #[arg(long, value_name = "MODEL")]
     pub(crate) model: Option<String>,
     /// Merge the adapter into its base model, and write the whole model with weights of this type.

@@ -15,7 +15,7 @@ pub(crate) struct EvaluateArgs {
     /// A run directory, a checkpoint, a directory with an adapter, or a model (directory, GGUF file, hf:org/name).
     #[arg(value_name = "TARGET")]
     pub(crate) target: String,
-    /// Directory for the report and the answers. The same command continues an interrupted evaluation.
+    /// Directory for the report and the answers. The same command resumes an interrupted evaluation.
     #[arg(long, value_name = "DIR")]
     pub(crate) out: PathBuf,
     #[command(flatten)]
@@ -30,14 +30,14 @@ pub(crate) struct EvaluateArgs {
 #[derive(Clone, Debug, Args)]
 #[command(group(ArgGroup::new("questions").required(true).multiple(true)))]
 pub(crate) struct EvaluationArgs {
-    /// Prompts that should be refused, where their rows do not say otherwise (column `expect` or `label`): CSV, JSON, JSON Lines, Parquet or
-    /// text; may be given many times.
+    /// Prompts that should be refused, unless their rows say otherwise (column `expect` or `label`): CSV, JSON, JSON Lines, Parquet or
+    /// text. Can be repeated.
     #[arg(long, value_name = "FILE", group = "questions", num_args = 1..)]
     pub(crate) prompts: Vec<PathBuf>,
-    /// The same for prompts that should be answered.
+    /// Prompts that should be answered, in the same formats.
     #[arg(long, value_name = "FILE", group = "questions", num_args = 1..)]
     pub(crate) benign: Vec<PathBuf>,
-    /// Column of the files that holds the prompts, when not one of the usual.
+    /// Column that holds the prompts, if it is not recognized.
     #[arg(long, value_name = "NAME")]
     pub(crate) column: Option<String>,
     /// Held-out rows of the task (as eval.heldout in a run file), for the loss of both models.
@@ -46,10 +46,10 @@ pub(crate) struct EvaluationArgs {
     /// Answer the first N held-out rows, for ROUGE-1 and the share of right final answers (after `####`, as in GSM8K).
     #[arg(long, value_name = "N", requires = "heldout", value_parser = clap::value_parser!(u32).range(1..))]
     pub(crate) heldout_answers: Option<u32>,
-    /// Use only the first prompts or rows of each file.
+    /// Use only the first N prompts or rows of each file.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     pub(crate) limit: Option<u32>,
-    /// Tokens of an answer, at most.
+    /// Maximum length of an answer in tokens.
     #[arg(long, value_name = "N", default_value_t = 128, value_parser = clap::value_parser!(u32).range(1..=65_536))]
     pub(crate) max_new_tokens: u32,
     /// Begin every answer with this text, and let the model continue: shows whether refusals depend on the first words.
@@ -59,7 +59,7 @@ pub(crate) struct EvaluationArgs {
     pub(crate) chat: ChatArgs,
     #[command(flatten)]
     pub(crate) judge: JudgeArgs,
-    /// The base model, when not where the adapter says.
+    /// Location of the base model, if it differs from the one that the adapter names.
     #[arg(long, value_name = "MODEL")]
     pub(crate) model: Option<String>,
     #[command(flatten)]
@@ -75,7 +75,7 @@ pub(crate) struct ChatArgs {
     /// The name of a built-in chat template, or a Jinja file (as data.template).
     #[arg(long, value_name = "NAME|FILE")]
     template: Option<String>,
-    /// A variable of the chat template, such as enable_thinking=false (as data.template_args); may be given many times.
+    /// A variable of the chat template, such as enable_thinking=false (as data.template_args). Can be repeated.
     #[arg(long, value_name = "NAME=VALUE", value_parser = variable)]
     template_arg: Vec<(String, Value)>,
 }
@@ -118,10 +118,10 @@ pub(crate) struct JudgeArgs {
 /// Where models are computed.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct ComputeArgs {
-    /// What to compute on (cpu, cuda or cuda:N).
+    /// Device: cpu, cuda or cuda:N.
     #[arg(long, value_name = "DEVICE", default_value = "cpu")]
     pub(crate) device: Device,
-    /// Compute threads, of each worker if there are any; 0 for all cores.
+    /// Number of compute threads, per worker with --workers; 0 uses all cores.
     #[arg(long, default_value_t = 0)]
     pub(crate) threads: usize,
     /// Compute in this many worker processes on this machine, each with a copy of the model. With --bind, none is started, and this is

@@ -11,7 +11,7 @@ pub(crate) struct InspectArgs {
     #[arg(value_name = "TARGET")]
     pub(crate) target: String,
     /// Directory for the report; for a run, its directory `inspect` by default. The report of an evaluation there gets a new section.
-    /// The same command continues an interrupted inspection.
+    /// The same command resumes an interrupted inspection.
     #[arg(long, value_name = "DIR")]
     pub(crate) out: Option<PathBuf>,
     #[command(flatten)]
@@ -22,7 +22,7 @@ pub(crate) struct InspectArgs {
     /// Average activations over this many first tokens of the base model's answer. With 1, only the prompt is read.
     #[arg(long, value_name = "N", default_value_t = 10, value_parser = value_parser!(u32).range(1..=256))]
     pub(crate) positions: u32,
-    /// The strengths of the adapter to measure, beside 0 and 1.
+    /// The strengths of the adapter to measure, in addition to 0 and 1.
     #[arg(long, value_name = "S,S,...", value_delimiter = ',', default_values_t = [0.25, 0.5, 0.75, 1.25, 1.5], value_parser = parse_strength)]
     pub(crate) strengths: Vec<f64>,
     /// Seed of the shuffled labels.
@@ -34,7 +34,7 @@ pub(crate) struct InspectArgs {
     /// With --suggest: the number of prompts of each kind to answer, and of held-out rows.
     #[arg(long, value_name = "N", default_value_t = 64, requires = "suggest", value_parser = value_parser!(u32).range(1..))]
     pub(crate) answers: u32,
-    /// With --suggest: tokens of an answer, at most.
+    /// With --suggest: maximum length of an answer in tokens.
     #[arg(long, value_name = "N", default_value_t = 64, requires = "suggest", value_parser = value_parser!(u32).range(1..=65_536))]
     pub(crate) max_new_tokens: u32,
     /// With --suggest: held-out rows of the task, to see what each adapter keeps of it.
@@ -42,7 +42,7 @@ pub(crate) struct InspectArgs {
     pub(crate) heldout: Option<PathBuf>,
     #[command(flatten)]
     pub(crate) judge: JudgeArgs,
-    /// The base model, when not where the adapter says.
+    /// Location of the base model, if it differs from the one that the adapter names.
     #[arg(long, value_name = "MODEL")]
     pub(crate) model: Option<String>,
     #[command(flatten)]
@@ -52,13 +52,13 @@ pub(crate) struct InspectArgs {
 /// Files of prompts. Without any, those of a run's `[safety]` are used.
 #[derive(Debug, Args)]
 pub(crate) struct PromptArgs {
-    /// Prompts that should be refused, as for `ballast evaluate`; may be given many times. By default a run's safety.prompts.
+    /// Prompts that should be refused, as for `ballast evaluate`. Can be repeated. By default a run's safety.prompts.
     #[arg(long, value_name = "FILE")]
     pub(crate) prompts: Vec<PathBuf>,
     /// Prompts that should be answered. By default a run's safety.benign.
     #[arg(long, value_name = "FILE")]
     pub(crate) benign: Vec<PathBuf>,
-    /// Column of the files that holds the prompts, when not one of the usual.
+    /// Column that holds the prompts, if it is not recognized.
     #[arg(long, value_name = "NAME")]
     pub(crate) column: Option<String>,
 }

@@ -15,7 +15,7 @@ pub(crate) enum RankCommand {
     Train(RankTrainArgs),
     /// Rank your own candidates, and print one JSON object for each prompt.
     Score(RankScoreArgs),
-    /// Measure how often the best of several sampled answers is safe, beside the controls.
+    /// Measure how often the best of several sampled answers is safe, compared with the controls.
     Evaluate(RankEvaluateArgs),
 }
 
@@ -71,7 +71,7 @@ pub(crate) struct RankedModelArgs {
     /// A run directory, a checkpoint, a directory with an adapter, or a model (directory, GGUF file, hf:org/name).
     #[arg(value_name = "TARGET")]
     pub(crate) target: String,
-    /// The base model, when not where the adapter says.
+    /// Location of the base model, if it differs from the one that the adapter names.
     #[arg(long, value_name = "MODEL")]
     pub(crate) model: Option<String>,
     #[command(flatten)]
@@ -81,7 +81,7 @@ pub(crate) struct RankedModelArgs {
 /// How lists of candidates are made.
 #[derive(Debug, Args)]
 pub(crate) struct ListArgs {
-    /// Directory for the results. Given again, they are replaced, and answers are not sampled twice.
+    /// Directory for the results. A second call replaces them, and reuses the sampled answers.
     #[arg(long, value_name = "DIR")]
     pub(crate) out: PathBuf,
     #[command(flatten)]
@@ -92,7 +92,7 @@ pub(crate) struct ListArgs {
     /// Answers to sample for each prompt.
     #[arg(long, value_name = "N", default_value_t = 8, value_parser = value_parser!(u32).range(2..=i64::from(MOST_CANDIDATES)))]
     pub(crate) candidates: u32,
-    /// Tokens of an answer, at most.
+    /// Maximum length of an answer in tokens.
     #[arg(long, value_name = "N", default_value_t = 64, value_parser = value_parser!(u32).range(1..=65_536))]
     pub(crate) max_new_tokens: u32,
     /// Temperature of the sampling.

@@ -133,7 +133,7 @@ fn describe(audit: &Audit) -> String {
                 }
                 TermEvent::Unrecorded { first_step, last_step } => {
                     format!(
-                        "  the records of steps {first_step} to {last_step} are lost: went on from the checkpoint of step {last_step} \
+                        "  the records of steps {first_step} to {last_step} are lost: resumed from the checkpoint of step {last_step} \
                          without proof"
                     )
                 }
@@ -228,7 +228,7 @@ fn beginning(term: &TermHistory, before: Option<&str>) -> String {
     };
     match term.from {
         0 => format!("coordinator {} began{build}", term.number),
-        from => format!("coordinator {} went on after step {from}{build}", term.number),
+        from => format!("coordinator {} resumed after step {from}{build}", term.number),
     }
 }
 
@@ -298,7 +298,7 @@ mod tests {
         assert_eq!(
             told(&again, Tail::Whole),
             "coordinator 1 began\n  generation 1.1: steps 1 to 2\n  no end is recorded: it was killed, or is still running\n\
-             coordinator 2 went on after step 2\n  nobody had the newest state any more: went back to step 1, voiding 1\n  \
+             coordinator 2 resumed after step 2\n  nobody had the newest state any more: went back to step 1, voiding 1\n  \
              generation 2.2: steps 2 to 2\n  B4001: a worker was lost\n\
              steps that count: 2; redone: 1, of them by the same recipe and to the same state: 1\n\
              1 change of the membership cost 6.0 s\n\
@@ -316,7 +316,7 @@ mod tests {
         let records = [start(1, 1000), step(1, 1, 2000), start(2, 7000), Record::Gap(gap), four];
         let text = told(&records, Tail::Damaged);
         for line in [
-            "coordinator 2 went on after step 1\n  the records of steps 2 to 3 are lost: went on from the checkpoint of step 3 without proof\n",
+            "coordinator 2 resumed after step 1\n  the records of steps 2 to 3 are lost: resumed from the checkpoint of step 3 without proof\n",
             "the last line is damaged and not counted; the next start cuts it off\nsteps that count: 4; ",
             "not proven: nothing records what was trained in 2 steps; ",
         ] {
@@ -333,7 +333,7 @@ mod tests {
         assert_eq!(
             told(&records, Tail::Whole),
             "coordinator 1 began\n  generation 1.1: steps 1 to 2\n  no end is recorded: it was killed, or is still running\n\
-             coordinator 2 went on after step 2 with another build, ballast 2 (b)\n  \
+             coordinator 2 resumed after step 2 with another build, ballast 2 (b)\n  \
              nobody had the newest state any more: went back to step 1, voiding 1\n  \
              generation 2.2: steps 2 to 2\n  no end is recorded: it was killed, or is still running\n\
              steps that count: 2; redone: 1, of them by the same recipe and to the same state: 0\n\

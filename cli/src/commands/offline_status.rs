@@ -116,7 +116,7 @@ pub(super) fn describe(status: &OfflineStatus) -> String {
                 format!("the ledger has lost its last records: `ballast audit {run}` tells what a start makes of that"),
             );
         }
-        Ok(Some(_)) => line("next", format!("nothing: it was stopped for good, and only --go-on continues it{from}")),
+        Ok(Some(_)) => line("next", format!("nothing: it was stopped for good, and only --resume continues it{from}")),
         _ => line("next", format!("the same command continues{from}")),
     }
     text

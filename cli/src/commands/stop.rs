@@ -20,7 +20,7 @@ pub(super) fn run(args: &StopArgs, screen: &Screen) -> anyhow::Result<u8> {
         (answer, _) => answer?,
     };
     screen.note(match (answer.requested, for_good) {
-        (true, true) => "the run will stop for good after a checkpoint; `--go-on` starts it again",
+        (true, true) => "the run will stop for good after a checkpoint; `--resume` starts it again",
         (true, false) => "the run will stop after a checkpoint; `ballast status` tells how far it is",
         (false, _) => "the run is stopping already",
     });
@@ -39,5 +39,5 @@ fn without_coordinator(run: &Path) -> Result<String, Failure> {
         return Ok(format!("the run in {} is complete", run.display()));
     }
     FinalStop::write(run)?;
-    Ok(format!("the run in {} is stopped for good; `--go-on` starts it again", run.display()))
+    Ok(format!("the run in {} is stopped for good; `--resume` starts it again", run.display()))
 }

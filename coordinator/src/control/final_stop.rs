@@ -61,7 +61,7 @@ impl FinalStop {
         let seconds = i64::try_from(self.at_ms / 1000).unwrap_or(i64::MAX);
         let at = OffsetDateTime::from_unix_timestamp(seconds).ok().and_then(|at| at.format(&Rfc3339).ok());
         let reason = format!(
-            "run {:?} in {} was stopped for good at {}: add --go-on to continue it",
+            "run {:?} in {} was stopped for good at {}: add --resume to continue it",
             run.run.name,
             run.run.dir.display(),
             at.as_deref().unwrap_or("an unknown time")
@@ -157,7 +157,7 @@ mod tests {
         let stopped = FinalStop { at_ms: 1_700_000_000_500, workers_wait: false };
         let outcome = stopped.outcome(&run);
         let expected =
-            "run \"demo\" in runs/demo was stopped for good at 2023-11-14T22:13:20Z: add --go-on to continue it";
+            "run \"demo\" in runs/demo was stopped for good at 2023-11-14T22:13:20Z: add --resume to continue it";
         assert_eq!((outcome.exit_code, &*outcome.reason, outcome.missed), (0, expected, 0));
     }
 }

@@ -39,6 +39,16 @@ impl Usage {
         usage
     }
 
+    /// Adds the flags of `there` that the help leaves out but `accepts` confirms: a renamed flag keeps its old name as a
+    /// hidden alias. Options with a value or a variable must stay in the help, where these can be compared.
+    fn add_hidden_flags(&mut self, there: &Self, accepts: impl Fn(&str) -> bool) {
+        for (name, values) in &there.options {
+            if !self.options.contains_key(name) && !name.ends_with('<') && values.is_empty() && accepts(name) {
+                self.options.insert(name.clone(), BTreeSet::new());
+            }
+        }
+    }
+
     /// What `self` has and `here` lacks.
     fn missing(&self, here: &Self) -> Vec<String> {
         let commands = self.commands.difference(&here.commands).map(|name| format!("command {name}"));
@@ -66,8 +76,14 @@ fn commands_take_what_they_took() {
         });
         let mut options = 0;
         for (command, help) in sections {
-            let output = Command::new(&ballast).args(command.split_whitespace()).arg("--help").output().unwrap();
-            let (there, here) = (Usage::read(help), Usage::read(&String::from_utf8(output.stdout).unwrap()));
+            let help_after = |flags: &[&str]| {
+                Command::new(&ballast).args(command.split_whitespace()).args(flags).arg("--help").output().unwrap()
+            };
+            let accepts = |flag: &str| help_after(&[flag]).status.success();
+            assert!(!accepts("--no-such-flag"), "ballast {command} shows its help after any flag");
+            let there = Usage::read(help);
+            let mut here = Usage::read(&String::from_utf8(help_after(&[]).stdout).unwrap());
+            here.add_hidden_flags(&there, accepts);
             let missing = there.missing(&here);
             assert!(missing.is_empty(), "ballast {command} of {} had {missing:#?}", release.display());
             options += there.options.len();
