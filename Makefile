@@ -23,61 +23,57 @@ CUDA_LIB := $(abspath $(or $(SOFTGPU_LIB),$(TARGET_DIR)/softgpu/lib))
 BUNDLE ?=
 TEST_GPU ?=
 OWN_BUNDLE := $(TARGET_DIR)/ballast-gpu.tar.xz
-# What `make gpu-day` is told beside that; RESULTS=DIR names the directory of its results.
+# Further options of `make gpu-day`; RESULTS=DIR names the directory of its results.
 GPU_DAY ?=
 
-.PHONY: help demo cuda softgpu test test-slow test-all test-cuda gpu-bundle test-gpu gpu-day mutants traffic parity bench study test-study growth lint fmt adapter-check gguf-check model-check peft-env deploy-check advisories chaos night network recovery scale simulate crash-points s3-server gemm test-kubernetes
+.PHONY: help demo cuda softgpu test test-slow test-all test-cuda gpu-bundle test-gpu gpu-day mutants traffic parity bench study test-study growth lint fmt adapter-check gguf-check model-check peft-env deploy-check advisories chaos night network recovery scale simulate crash-points s3-server gemm test-kubernetes wheel install-check
+
+define HELP
+Everyday
+  demo             build, download SmolLM2-135M-Instruct and fine-tune it with two workers
+  test             the tests that catch nearly every mistake, with CUDA emulated
+  test-slow        the other tests; test-all runs both
+  lint, fmt        check, or format, the code
+
+Release (CONTRIBUTING.md)
+  wheel            a wheel with the binary, for pip
+  install-check    install with cargo and pip, and train
+  advisories       known vulnerabilities of dependencies
+  deploy-check     lint the container file and the Kubernetes manifests
+
+CUDA (docs/reference/tests.md, docs/guides/gpu-day.md)
+  cuda             compile the kernels; needs no GPU
+  test-cuda        test them on the software device
+  mutants          check that these tests catch seeded faults
+  traffic          count each kernel's memory traffic
+  gpu-bundle       pack tests and benchmarks for a machine with a GPU
+  test-gpu         run its tests on a GPU
+  gpu-day          check and measure a GPU in half an hour
+
+Faults (docs/reference/faults.md)
+  chaos            kill, stop and drain processes at random
+  network          cut, delay and drop packets; needs root
+  night            full disks, expired certificates, evictions
+  simulate         thousands of failing clusters, simulated
+  crash-points     crash a simulated disk after every operation
+  recovery         time until training resumes, compared with torchrun
+  test-kubernetes  a run on a local Kubernetes cluster; needs root
+  s3-server        a local server for the tests of remote stores
+
+Measure (docs/reference/benchmarks.md)
+  peft-env         install torch and PEFT for the comparisons (3 GB)
+  bench            speed and memory compared with PEFT; QUICK=1 takes 5 minutes
+  growth, gemm     larger samples, ranks and models; matrix products
+  scale            the coordinator with thousands of workers
+  parity           losses and gradients compared with PEFT
+  adapter-check    load a run's adapter in PEFT
+  gguf-check       load converted adapters in llama.cpp
+  model-check      compare a base model with transformers
+  study            which method keeps refusals (docs/reference/safety-study.md)
+endef
 
 help:
-	@echo 'make demo           build, fetch SmolLM2-135M-Instruct, fine-tune it with LookAhead on two workers'
-	@echo 'make test           the tests that catch nearly every mistake, the CUDA backend emulated'
-	@echo 'make test-slow      the others: nights of an operator, cut networks, random faults, larger runs; `make test-all` runs both'
-	@echo 'make cuda           compile the CUDA kernels and check what became of them (fetches the compiler, needs no GPU)'
-	@echo 'make test-cuda      the CUDA backend on the software device (emulated), or on that of SOFTGPU_LIB=DIR'
-	@echo 'make gpu-bundle     all that `make test-gpu` runs, for a machine with a GPU and no Rust: one archive under $(TARGET_DIR)'
-	@echo 'make test-gpu       tests and throughput on a GPU: of that archive, or of BUNDLE=FILE (docs/guides/cuda.md)'
-	@echo 'make gpu-day        what half an hour on a GPU can tell, in calls of at most 10 minutes, as JSON lines and a page: of that archive, or of'
-	@echo '                    BUNDLE=FILE, into RESULTS=DIR ($(TARGET_DIR)/gpu-day); REHEARSE=1 rehearses it on the software device (docs/guides/cuda.md)'
-	@echo 'make mutants        seeded faults in the CUDA backend, and which test catches each'
-	@echo 'make traffic        global memory that each CUDA kernel moves, beside the least it could (emulated); with'
-	@echo '                    LLMC_DIR=DIR also beside the kernels of llm.c'
-	@echo 'make chaos          a run whose processes are killed, stopped and drained at random (SEED=N, at least FAULTS=M): its adapter'
-	@echo '                    must be that of an undisturbed run, and its ledger prove every sample exactly once'
-	@echo 'make night          what an operator meets at night, in some minutes: workers that do not fit or cannot be reached, stops, evictions, renewed'
-	@echo '                    certificates, full disks; what they were told, and when'
-	@echo 'make network        runs whose network is cut, one-way or altogether, or loses, delays and duplicates (root, ip, VXLAN)'
-	@echo 'make recovery       how soon training continues after a worker is killed or hangs (KILLS=N, one JSON object a line), beside torchrun'
-	@echo '                    (PEER_KILLS=N; make peft-env first); MODEL=smollm2 for a model whose steps take seconds'
-	@echo 'make scale          what many workers take of the coordinator, and how long they wait for it: WORKERS=N simulated ones'
-	@echo '                    (250, 1000 and 4000, with the growth), one JSON object a line; INSTRUCTIONS=1 counts what its processor does'
-	@echo '                    for each, which takes valgrind'
-	@echo 'make simulate       the membership alone, then coordinator and workers as they are, on simulated machines where everything goes'
-	@echo '                    wrong: RUNS=N histories of each (20000; the second: CLUSTERS=N), from seed SEED=S (1); builds for some minutes'
-	@echo 'make crash-points   crash a simulated disk after every operation of random histories, and start again on what is left:'
-	@echo '                    RUNS=N crash points (10000), from seed SEED=S (1)'
-	@echo 'make s3-server      a server that speaks S3, for the tests of remote stores: prints what BALLAST_TEST_S3 must be'
-	@echo 'make lint           formatting, clippy, licences and sources of dependencies; the Python scripts (ruff, mypy)'
-	@echo 'make wheel          target/wheels/ballast-*.whl with the binary, for x86-64 Linux with glibc 2.28 or later: pip install it anywhere'
-	@echo 'make install-check  install with cargo and pip as people without a checkout do, and train; WHEEL=FILE for that wheel alone'
-	@echo 'make fmt            format the Rust code'
-	@echo 'make parity         training parity with PEFT: GOLDEN=DIR names the golden files, DTYPE=bf16 computes in bf16'
-	@echo 'make bench          all that performance promises, beside PEFT and others, one JSON object a line (make peft-env first);'
-	@echo '                    QUICK=1 for what can be measured in 5 minutes, DTYPE=f32 or DTYPE=bf16 for one of the two, ONLY="training ..."'
-	@echo '                    for some parts (docs/reference/benchmarks.md names them), ROUNDS=N for medians of so many (5)'
-	@echo 'make study          which method keeps refusals while a small model learns (docs/reference/safety-study.md); the same command continues.'
-	@echo '                    MODEL=olmo2 for a shorter one on a larger model, PROMPTS=DIR for prompts on disk, RESULTS=DIR, ONLY="plain ..."'
-	@echo 'make growth         speed and memory as samples, rank, micro-batches and layers grow, one JSON object a line (make peft-env first);'
-	@echo '                    DTYPE=bf16, ROUNDS=N for medians, PLOT=FILE.svg for a plot'
-	@echo 'make gemm           matrix products of the CPU beside what its registers allow, one JSON object a line;'
-	@echo '                    ISA=avx512, ... for that instruction set alone'
-	@echo 'make adapter-check  load the adapter of RUN=DIR, and what `ballast adapter` makes of it, in peft and compare logits (make peft-env first)'
-	@echo 'make gguf-check     compare the files of `ballast adapter to-gguf` in llama.cpp (LLAMA_DEBUG=FILE) with peft (make peft-env first)'
-	@echo 'make model-check    compare the base model in MODEL=DIR with transformers: token ids, logits, greedy answers (make peft-env first)'
-	@echo 'make peft-env       the environment with torch and peft that bench, growth and adapter-check need, and the peer of recovery (3 GB)'
-	@echo 'make deploy-check   container file and Kubernetes manifests against linter and schemas'
-	@echo 'make test-kubernetes  deploy/kubernetes on a cluster that it starts on this machine: pods deleted, a node drained, the image upgraded (root,'
-	@echo '                    Debian, micromamba); some minutes, and more the first time'
-	@echo 'make advisories     known vulnerabilities of dependencies (fetches the RustSec database)'
+	@: $(info $(HELP))
 
 demo:
 	$(CARGO) build --release --locked -p ballast-cli
@@ -249,7 +245,7 @@ endif
 mutants: cuda softgpu
 	kernels/cuda/mutants/run.py --cargo $(CARGO) --packages='$(CUDA_FEATURES)' --lib $(CUDA_LIB) --target $(TARGET_DIR)
 
-# Global memory that each kernel moves, beside the least it could: emulated, but exact. Its output is the JSON lines alone.
+# Global memory that each kernel moves, compared with the least possible: emulated, but exact. Its output is the JSON lines alone.
 # With LLMC_DIR, also operations that llm.c has, side by side.
 traffic:
 	@$(MAKE) cuda softgpu >&2
