@@ -2892,7 +2892,7 @@ pub struct ScoreResult {
     pub base_nll: ::prost::alloc::vec::Vec<f32>,
     #[prost(float, repeated, tag = "2")]
     pub tuned_nll: ::prost::alloc::vec::Vec<f32>,
-    /// KL(tuned || base) in nats at the first positions (lookahead spec, section 2).
+    /// KL(tuned || base) in nats at the first positions.
     #[prost(double, repeated, tag = "3")]
     pub kl: ::prost::alloc::vec::Vec<f64>,
 }

@@ -30,23 +30,72 @@ fn collect(folder: &Path, found: &mut Vec<PathBuf>) {
     }
 }
 
+/// The folders at the top of the repository.
+const FOLDERS: [&str; 12] = [
+    ".ci",
+    "bench",
+    "cli",
+    "coordinator",
+    "crates",
+    "deploy",
+    "docs",
+    "examples",
+    "kernels",
+    "proto",
+    "testing",
+    "worker",
+];
+
+/// All files in these folders and at the top.
+fn repository() -> Vec<PathBuf> {
+    let top = fs::read_dir(root()).unwrap().map(|entry| entry.unwrap().path());
+    let mut found: Vec<PathBuf> = top.filter(|path| path.is_file() && !path.ends_with(".git")).collect();
+    for folder in FOLDERS {
+        collect(&root().join(folder), &mut found);
+    }
+    found
+}
+
+/// Markdown files, also those beside the code.
+fn pages() -> Vec<PathBuf> {
+    repository().into_iter().filter(|path| path.extension().is_some_and(|e| e == "md")).collect()
+}
+
 /// Targets of the Markdown links of a text.
 fn links(text: &str) -> impl Iterator<Item = &str> {
     text.split("](").skip(1).filter_map(|rest| rest.split_once(')').map(|(target, _)| target))
 }
 
+/// The parts of a text outside its fenced blocks.
+fn prose(text: &str) -> impl Iterator<Item = &str> {
+    text.split("```").step_by(2)
+}
+
+/// The anchors that GitHub gives the headings of a text.
+fn anchors(text: &str) -> impl Iterator<Item = String> {
+    prose(text).flat_map(str::lines).filter(|line| line.starts_with('#')).map(|line| {
+        let words = line.trim_start_matches('#').trim().to_lowercase().replace(' ', "-");
+        words.chars().filter(|c| c.is_alphanumeric() || matches!(c, '-' | '_')).collect()
+    })
+}
+
 #[test]
 fn links_lead_somewhere() {
-    let documents = files("md");
-    assert!(documents.len() > 20);
-    for document in documents {
-        let text = fs::read_to_string(&document).unwrap();
+    let (mut found, mut broken) = (0, Vec::new());
+    for page in pages() {
+        let text = fs::read_to_string(&page).unwrap();
         for link in links(&text).filter(|link| !link.contains("://")) {
-            let path = link.split('#').next().unwrap();
-            let target = document.parent().unwrap().join(path);
-            assert!(target.exists(), "{}: {link} leads nowhere", document.display());
+            let (path, anchor) = link.split_once('#').unwrap_or((link, ""));
+            let target = if path.is_empty() { page.clone() } else { page.parent().unwrap().join(path) };
+            let has_anchor = || anchors(&fs::read_to_string(&target).unwrap()).any(|heading| heading == anchor);
+            if !(target.exists() && (anchor.is_empty() || has_anchor())) {
+                broken.push(format!("{}: {link}", page.display()));
+            }
+            found += 1;
         }
     }
+    assert!(broken.is_empty(), "these links lead nowhere: {broken:#?}");
+    assert!(found > 200, "{found}");
 }
 
 #[test]

@@ -49,7 +49,7 @@ fn a_run_that_is_stopped_for_good_stays_so_until_it_is_told_to_go_on() -> Result
             ends_with(&mut again, 0)?;
             let told = again.printed();
             ensure!(told.lines().count() == 1 && told.contains(" was stopped for good at 2"), "{told}");
-            ensure!(told.ends_with("add --go-on to continue it"), "{told}");
+            ensure!(told.ends_with("add --resume to continue it"), "{told}");
         }
 
         // Workers that a scheduler starts at the same time are told too.
@@ -61,7 +61,7 @@ fn a_run_that_is_stopped_for_good_stays_so_until_it_is_told_to_go_on() -> Result
         ["c", "d"].into_iter().try_for_each(|name| ends_with(&mut worker(scene, name, &url, &[])?, 0))?;
         ends_with(&mut again, 0)?;
 
-        let mut on = scene.start("go on", scene.run("train", "run", &settings).arg("--go-on"))?;
+        let mut on = scene.start("go on", scene.run("train", "run", &settings).arg("--resume"))?;
         ends_with(&mut on, 0)?;
         scene.check_run("run", &expected)?;
         ensure!(stop_for_good(scene, "run")?.contains("is complete"));
@@ -269,12 +269,12 @@ fn a_coordinator_that_nobody_works_for_gives_up_when_it_is_told_to() -> Result<(
     })
 }
 
-/// Runs the script of `docs/guides/cluster.md` with a replacement for Slurm: a node with one task, and a queue that preempts
+/// Runs the script of `docs/guides/slurm.md` with a replacement for Slurm: a node with one task, and a queue that preempts
 /// the job.
 #[test]
 fn the_slurm_script_goes_on_when_the_job_gets_its_nodes_again() -> Result<()> {
     play(|scene| {
-        let documents = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/guides/cluster.md");
+        let documents = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/guides/slurm.md");
         let text = fs::read_to_string(documents)?;
         let script = text.split("```bash\n").nth(1).and_then(|rest| rest.split("```").next()).context("no script")?;
         let tool = |name: &str, body: &str| -> Result<()> {
