@@ -98,6 +98,62 @@ fn links_lead_somewhere() {
     assert!(found > 200, "{found}");
 }
 
+/// Paths in the documents that are no part of a checkout: what commands write, and scripts of other projects.
+const ELSEWHERE: [&str; 3] = ["deploy/kubernetes/certs", "ballast-gpu/", "convert_lora_to_gguf.py"];
+
+/// A path that begins with one of [`FOLDERS`] must be whole. Of a source file, the end of the path is enough.
+#[test]
+fn paths_in_the_documents_exist() {
+    let files = repository();
+    let (mut found, mut missing) = (0, Vec::new());
+    // The changelog also speaks of what is gone.
+    for page in pages().iter().filter(|page| !page.ends_with("CHANGELOG.md")) {
+        let text = fs::read_to_string(page).unwrap();
+        let words = prose(&text).flat_map(|part| part.split('`').skip(1).step_by(2)).flat_map(str::split_whitespace);
+        for word in words.filter(|word| !ELSEWHERE.iter().any(|path| word.starts_with(path))) {
+            // Of a pattern, only the folder is checked.
+            let path = word.find(['*', '<', '{']).map_or(word, |end| word[..end].trim_end_matches(|c| c != '/'));
+            let exists = if path.split_once('/').is_some_and(|(top, _)| FOLDERS.contains(&top)) {
+                root().join(path).exists() || page.with_file_name(path).exists()
+            } else if Path::new(path)
+                .extension()
+                .is_some_and(|e| ["rs", "py", "cu", "sh", "proto"].iter().any(|s| e == *s))
+            {
+                files.iter().any(|file| file.ends_with(path))
+            } else {
+                continue;
+            };
+            if !exists {
+                missing.push(format!("{}: {word}", page.display()));
+            }
+            found += 1;
+        }
+    }
+    assert!(missing.is_empty(), "these paths do not exist: {missing:#?}");
+    assert!(found > 100, "{found}");
+}
+
+#[test]
+fn documents_that_the_code_names_exist() {
+    let (mut found, mut missing) = (0, Vec::new());
+    // Fixtures are records of other programs and of earlier releases.
+    let is_fixture = |file: &Path| file.strip_prefix(root()).unwrap().iter().any(|part| part == "fixtures");
+    for file in repository().iter().filter(|file| !is_fixture(file) && !file.ends_with("CHANGELOG.md")) {
+        let bytes = fs::read(file).unwrap();
+        for word in String::from_utf8_lossy(&bytes).split_whitespace().filter(|word| !word.contains("://")) {
+            for (start, _) in word.match_indices("docs/") {
+                let path = word[start..].split(|c: char| !c.is_alphanumeric() && !"/._-".contains(c)).next().unwrap();
+                if !root().join(path.trim_end_matches('.')).exists() {
+                    missing.push(format!("{}: {path}", file.display()));
+                }
+                found += 1;
+            }
+        }
+    }
+    assert!(missing.is_empty(), "these documents do not exist: {missing:#?}");
+    assert!(found > 50, "{found}");
+}
+
 #[test]
 fn every_run_file_resolves() {
     let run_files = files("toml");
