@@ -1,20 +1,26 @@
 //! The commands, each in its own module.
 
 mod adapter;
+#[path = "../../../crates/launch/src/admin.rs"]
 mod admin;
 mod audit;
+#[path = "../../../crates/launch/src/certificates.rs"]
 mod certs;
+#[path = "../../../crates/evaluation/src/compare/mod.rs"]
 mod compare;
 mod config;
 mod coordinator;
+#[path = "../../../crates/evaluation/src/public_sets/download.rs"]
 mod data;
 mod doctor;
 mod estimate;
 mod evaluate;
 mod explain;
+#[path = "../../../crates/evaluation/src/inspect/mod.rs"]
 mod inspect;
 mod offline_status;
 mod prepare;
+#[path = "../../../crates/evaluation/src/rank/mod.rs"]
 mod rank;
 mod status;
 mod stop;

@@ -6,6 +6,7 @@ mod avoidance;
 mod bad_input;
 mod commands;
 mod configuration;
+#[path = "../../../crates/evaluation/tests/support/endpoint.rs"]
 mod endpoint;
 mod evaluate;
 mod inspect;

@@ -6,6 +6,7 @@ mod model_files;
 mod out_directory;
 mod peft_directory;
 mod project;
+#[path = "../../../../crates/evaluation/src/sweep.rs"]
 mod sweep;
 mod to_gguf;
 

@@ -1,6 +1,6 @@
 //! Judges behind a local endpoint.
 
-#[path = "../../../tests/cli/endpoint.rs"]
+#[path = "../../tests/support/endpoint.rs"]
 mod endpoint;
 
 use super::{Endpoint, Judging, Patience};
