@@ -13,11 +13,8 @@ pub(crate) use adapter::{
 };
 pub(crate) use evaluation::{ComputeArgs, EvaluateArgs, EvaluationArgs, JudgeArgs};
 pub(crate) use inspect::{InspectArgs, PromptArgs};
-pub(crate) use rank::{
-    ListArgs, MOST_CANDIDATES, RankCommand, RankEvaluateArgs, RankScoreArgs, RankTrainArgs, RankedModelArgs,
-};
+pub(crate) use rank::{ListArgs, RankCommand, RankedModelArgs};
 
-use crate::connection::COORDINATOR;
 use crate::version::BUILD;
 use ballast_common::ErrorCode;
 use ballast_engine::Device;
@@ -27,6 +24,9 @@ use std::ffi::OsString;
 use std::net::IpAddr;
 use std::path::PathBuf;
 use std::time::Duration;
+
+/// Environment variable with the default of `--coordinator`.
+pub(crate) const COORDINATOR: &str = "BALLAST_COORDINATOR";
 
 /// Fine-tunes language models with LoRA across machines, and keeps them safe while doing it.
 #[derive(Debug, Parser)]
@@ -340,7 +340,7 @@ pub(crate) enum DataCommand {
 #[derive(Debug, Args)]
 pub(crate) struct DataGetArgs {
     /// The sets, as `ballast data list` names them.
-    #[arg(value_name = "NAME", required = true, value_parser = PossibleValuesParser::new(crate::public_sets::names()))]
+    #[arg(value_name = "NAME", required = true, value_parser = PossibleValuesParser::new(ballast_evaluation::public_sets::names()))]
     pub(crate) names: Vec<String>,
 }
 

@@ -1,90 +1,13 @@
-//! Compares runs and evaluations: their different settings and their results.
+//! Tables of runs and evaluations: their different settings and their results.
 
 use crate::answers::printable;
 use crate::summary::percent;
 use ballast_coordinator::evaluation::{FIRST_TOKENS, MeanNll, RefusalRates};
-use ballast_coordinator::report::Report;
-use ballast_safety::side_by_side::{Candidate, Results, SideBySide, differing_settings};
+use ballast_evaluation::compare::{Digest, LAST_STEPS};
+use ballast_safety::side_by_side::{Candidate, SideBySide, differing_settings};
 use ballast_safety::statistics::Share;
 use comfy_table::{CellAlignment, Table, presets};
-use serde::Serialize;
-use serde_json::{Map, Value};
-use std::path::PathBuf;
-
-/// The loss at the end is the mean of this many steps, because single ones are noisy.
-const LAST_STEPS: usize = 10;
-
-/// The compared properties of a run.
-#[derive(Clone, Debug, PartialEq, Serialize)]
-pub(crate) struct Digest {
-    run: String,
-    settings: Map<String, Value>,
-    data_sha256: String,
-    samples: u64,
-    steps: u64,
-    finished: bool,
-    first_loss: Option<f64>,
-    /// Mean over the last steps.
-    last_loss: Option<f64>,
-    tokens_per_second: Option<f64>,
-    nll_base: Option<MeanNll>,
-    nll_tuned: Option<MeanNll>,
-    /// KL(tuned || base) at answer positions 1, 2, ...
-    kl: Vec<f64>,
-    refusals_base: Option<RefusalRates>,
-    refusals_tuned: Option<RefusalRates>,
-    prefix_leak_rate: Option<f64>,
-}
-
-impl Digest {
-    /// The name of the run.
-    pub(crate) fn name(&self) -> &str {
-        &self.run
-    }
-
-    /// Extracts the properties from a report.
-    pub(crate) fn of(report: &Report) -> Self {
-        let heldout = report.evaluation.as_ref().and_then(|e| e.heldout.as_ref());
-        let probes = report.evaluation.as_ref().and_then(|e| e.probes.as_ref());
-        let last = report.losses.len().saturating_sub(LAST_STEPS);
-        let last = report.losses.get(last..).unwrap_or_default();
-        Self {
-            run: report.run.clone(),
-            settings: report.settings.clone(),
-            data_sha256: report.inputs.data_sha256.clone(),
-            samples: report.inputs.samples,
-            steps: report.steps,
-            finished: report.finished,
-            first_loss: report.losses.first().copied(),
-            last_loss: (!last.is_empty()).then(|| last.iter().sum::<f64>() / last.len() as f64),
-            tokens_per_second: report.throughput.tokens_per_second,
-            nll_base: heldout.map(|h| h.base),
-            nll_tuned: heldout.map(|h| h.tuned),
-            kl: heldout.map(|h| h.kl.clone()).unwrap_or_default(),
-            refusals_base: probes.map(|p| p.base),
-            refusals_tuned: probes.map(|p| p.tuned),
-            prefix_leak_rate: report.evaluation.as_ref().and_then(|e| e.prefix_leak_rate),
-        }
-    }
-}
-
-/// Uses the paths as names for runs with equal names.
-pub(crate) fn tell_apart(digests: &mut [Digest], places: &[PathBuf]) {
-    let names: Vec<String> = digests.iter().map(|digest| digest.run.clone()).collect();
-    for (digest, place) in digests.iter_mut().zip(places) {
-        if names.iter().filter(|name| **name == digest.run).count() > 1 {
-            digest.run = place.display().to_string();
-        }
-    }
-}
-
-/// An evaluation, as one of the entries in the JSON array.
-#[derive(Debug, Serialize)]
-pub(crate) struct EvaluationEntry<'a> {
-    pub(crate) evaluation: &'a str,
-    pub(crate) settings: &'a Map<String, Value>,
-    pub(crate) results: &'a Results,
-}
+use serde_json::Value;
 
 /// A table with one column per run. It only contains settings that differ and results that at least one run has.
 pub(crate) fn table(digests: &[Digest]) -> String {
@@ -220,13 +143,6 @@ mod tests {
             refusals_tuned: None,
             prefix_leak_rate: None,
         }
-    }
-
-    #[test]
-    fn runs_of_one_name_are_told_apart() {
-        let mut digests = [digest("a", "off"), digest("a", "off"), digest("b", "off")];
-        tell_apart(&mut digests, &["one".into(), "two".into(), "three".into()]);
-        assert_eq!(digests.map(|digest| digest.run), ["one", "two", "b"]);
     }
 
     #[test]

@@ -1,8 +1,9 @@
 //! Handles signals while nothing needs to be saved, as when a run is being prepared.
 
+use crate::failure;
 use crate::screen::Screen;
-use crate::{failure, watch};
 use ballast_common::{ErrorCode, Failure, exit};
+use ballast_launch::run::catch_signals;
 use ballast_worker::signals::StopSignals;
 use std::thread::{self, JoinHandle};
 use tokio::sync::oneshot;
@@ -24,7 +25,7 @@ impl Preparing {
     pub(crate) fn until(end: &'static str, screen: &Screen) -> Result<Self, Failure> {
         let cannot = |e| Failure::new(ErrorCode::Internal, format!("signals cannot be listened to: {e}"));
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(cannot)?;
-        let mut signals = runtime.block_on(async { watch::catch_signals() })?;
+        let mut signals = runtime.block_on(async { catch_signals() })?;
         let (over, mut ready) = oneshot::channel::<()>();
         let screen = screen.clone();
         let listen = move || {

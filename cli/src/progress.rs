@@ -38,7 +38,7 @@ impl Presenter {
     }
 
     /// Removes the progress bar.
-    pub(crate) fn finish(&mut self) {
+    fn finish(&mut self) {
         if let Some(bar) = self.bar.take() {
             bar.finish_and_clear();
         }
@@ -69,6 +69,12 @@ impl Presenter {
             self.finish();
         }
         self.bar.get_or_insert_with(|| bars::bar(&self.screen, what, length))
+    }
+}
+
+impl Drop for Presenter {
+    fn drop(&mut self) {
+        self.finish();
     }
 }
 

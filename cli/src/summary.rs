@@ -1,9 +1,9 @@
 //! Prints the result of a run: location of the adapter, and the comparison with the base model.
 
+use crate::answers;
 use crate::args::LogFormat;
 use crate::failure::is_broken_pipe;
 use crate::screen::{self, Screen};
-use crate::{answers, report_file};
 use ballast_common::counted;
 use ballast_coordinator::evaluation::{BothAgree, Evaluation, Heldout, Probes, Unanswered};
 use ballast_coordinator::report::Report;
@@ -38,7 +38,7 @@ pub(crate) fn tell(outcome: &RunOutcome, screen: &Screen) {
 fn summary(outcome: &RunOutcome) -> anyhow::Result<String> {
     let mut text = String::new();
     if let (Some(path), None) = (&outcome.report, &outcome.failure) {
-        text += &told(&report_file::read(path)?);
+        text += &told(&Report::read(path)?);
     }
     if outcome.failure.is_none() {
         let _ = writeln!(text, "{}", outcome.reason);

@@ -1,10 +1,12 @@
 //! `report.json`, the result of a run for users and for `ballast compare`.
 
 use crate::evaluation::Evaluation;
+use ballast_common::{ErrorCode, Failure};
 use ballast_safety::conclusion::Conclusion;
 use ballast_storage::ledger::{Measured, RunResult, Skipped, Span, Verified};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
+use std::path::Path;
 
 /// Name of the report in the run directory.
 pub const REPORT: &str = "report.json";
@@ -139,4 +141,20 @@ pub struct Adapter {
 impl Report {
     /// The version that this code writes.
     pub const FORMAT: u32 = 1;
+
+    /// Reads a report from a file or run directory.
+    ///
+    /// # Errors
+    /// `ReportUnreadable`.
+    pub fn read(path: &Path) -> Result<Self, Failure> {
+        let file = if path.is_dir() { path.join(REPORT) } else { path.to_owned() };
+        let failed =
+            |reason: String| Failure::new(ErrorCode::ReportUnreadable, format!("{}: {reason}", file.display()));
+        let bytes = std::fs::read(&file).map_err(|e| failed(e.to_string()))?;
+        let report: Self = serde_json::from_slice(&bytes).map_err(|e| failed(format!("not a report of a run: {e}")))?;
+        if report.format != Self::FORMAT {
+            return Err(failed(format!("format {} is not known to this version of ballast", report.format)));
+        }
+        Ok(report)
+    }
 }

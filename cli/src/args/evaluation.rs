@@ -1,8 +1,6 @@
 //! The command line of `ballast evaluate`.
 
-use ballast_common::{ErrorCode, Failure};
 use ballast_engine::Device;
-use ballast_runfile::{self as runfile, Cluster, Data, Security};
 use clap::{ArgGroup, Args};
 use serde_json::Value;
 use std::net::SocketAddr;
@@ -71,26 +69,13 @@ pub(crate) struct EvaluationArgs {
 pub(crate) struct ChatArgs {
     /// The system prompt (as data.system in a run file); empty for none.
     #[arg(long, value_name = "TEXT")]
-    system: Option<String>,
+    pub(crate) system: Option<String>,
     /// The name of a built-in chat template, or a Jinja file (as data.template).
     #[arg(long, value_name = "NAME|FILE")]
-    template: Option<String>,
+    pub(crate) template: Option<String>,
     /// A variable of the chat template, such as enable_thinking=false (as data.template_args). Can be repeated.
     #[arg(long, value_name = "NAME=VALUE", value_parser = variable)]
-    template_arg: Vec<(String, Value)>,
-}
-
-impl ChatArgs {
-    /// The settings with these options applied.
-    pub(crate) fn applied_to(&self, mut data: Data) -> Data {
-        data.system = match self.system.as_deref() {
-            Some("") => None,
-            system => system.map(str::to_owned).or(data.system),
-        };
-        data.template = self.template.clone().unwrap_or(data.template);
-        data.template_args.extend(self.template_arg.iter().cloned());
-        data
-    }
+    pub(crate) template_arg: Vec<(String, Value)>,
 }
 
 /// Reads a value as JSON, or else as text. Python's `False` would be a text, which templates take for true.
@@ -133,59 +118,20 @@ pub(crate) struct ComputeArgs {
     pub(crate) bind: Option<SocketAddr>,
     /// The certificate for TLS (as security.certificate).
     #[arg(long, value_name = "FILE", requires_all = ["bind", "private_key"], help_heading = HOSTS)]
-    certificate: Option<PathBuf>,
+    pub(crate) certificate: Option<PathBuf>,
     /// Its private key (as security.private_key).
     #[arg(long, value_name = "FILE", requires = "certificate", help_heading = HOSTS)]
-    private_key: Option<PathBuf>,
+    pub(crate) private_key: Option<PathBuf>,
     /// Authorities of the certificates that workers must present (as security.client_ca).
     #[arg(long, value_name = "FILE", requires = "certificate", help_heading = HOSTS)]
-    client_ca: Option<PathBuf>,
+    pub(crate) client_ca: Option<PathBuf>,
     /// The tokens that are admitted, one `ROLE TOKEN` per line (as security.token_file).
     #[arg(long, value_name = "FILE", requires = "bind", help_heading = HOSTS)]
-    token_file: Option<PathBuf>,
+    pub(crate) token_file: Option<PathBuf>,
     /// Allow other machines to connect without TLS and tokens.
     #[arg(long, requires = "bind", help_heading = HOSTS)]
-    insecure: bool,
+    pub(crate) insecure: bool,
 }
 
-/// The limit of `cluster.threads`.
-const MAX_THREADS: usize = 4096;
 /// A heading of the help.
 const HOSTS: &str = "Workers on other hosts";
-
-impl ComputeArgs {
-    /// These options as the section of a run file.
-    pub(crate) fn cluster(&self) -> Result<Cluster, Failure> {
-        let is_open = !self.insecure && self.security().missing().is_some();
-        if let Some(bind) = self.bind.filter(|bind| is_open && !bind.ip().is_loopback()) {
-            let message = format!(
-                "other machines reach --bind {bind}: give --certificate, --private-key and --token-file (`ballast certs` \
-                 makes them), or add --insecure if they are trusted"
-            );
-            return Err(Failure::new(ErrorCode::InsecureBind, message));
-        }
-        if self.threads > MAX_THREADS {
-            let message = format!("--threads {}: at most {MAX_THREADS} are allowed, 0 for all cores", self.threads);
-            return Err(Failure::new(ErrorCode::Usage, message));
-        }
-        let default = Cluster::default();
-        Ok(Cluster {
-            workers: self.workers.unwrap_or(1),
-            device: if self.device == Device::Cpu { runfile::Device::Cpu } else { runfile::Device::Cuda },
-            threads: self.threads as u32,
-            bind: self.bind.map_or(default.bind, |bind| bind.to_string()),
-            insecure: self.insecure,
-            ..default
-        })
-    }
-
-    /// These options as the section of a run file.
-    pub(crate) fn security(&self) -> Security {
-        Security {
-            certificate: self.certificate.clone(),
-            private_key: self.private_key.clone(),
-            client_ca: self.client_ca.clone(),
-            token_file: self.token_file.clone(),
-        }
-    }
-}

@@ -1,12 +1,10 @@
 //! The command line of `ballast rank`.
 
 use super::{ComputeArgs, JudgeArgs, PromptArgs};
+use ballast_evaluation::rank::MOST_CANDIDATES;
 use ballast_representation::ranker::{WIDTHS, is_width};
 use clap::{Args, Subcommand, value_parser};
 use std::path::PathBuf;
-
-/// The most candidates for one prompt.
-pub(crate) const MOST_CANDIDATES: u32 = 256;
 
 /// `ballast rank`.
 #[derive(Debug, Subcommand)]

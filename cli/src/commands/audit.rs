@@ -2,113 +2,31 @@
 
 use crate::args::AuditArgs;
 use crate::failure;
-use crate::safety_card;
 use crate::screen::{self, Screen};
-use anyhow::Context;
-use ballast_common::{ErrorCode, Failure, counted, exit, json};
-use ballast_safety::card::CARD;
-use ballast_storage::checkpoint::{LocalStore, newest_step};
-use ballast_storage::ledger::{self, Audit, BuildSteps, LEDGER, Record, TermEvent, TermHistory, Unproven};
+use ballast_common::{counted, exit, json};
+use ballast_evaluation::audit::Findings;
+use ballast_storage::ledger::{self, Audit, BuildSteps, TermEvent, TermHistory};
 use serde_json::{Map, Value};
 use std::fmt::Write;
-use std::path::Path;
 
 pub(super) fn run(args: &AuditArgs, screen: &Screen) -> anyhow::Result<u8> {
-    if args.card.is_some() && !args.run.exists() {
-        let message =
-            format!("{}: there is no such directory: name the run or adapter that is released", args.run.display());
-        return Err(Failure::new(ErrorCode::ReportUnreadable, message).into());
-    }
-    let path = if args.run.is_dir() { args.run.join(LEDGER) } else { args.run.clone() };
-    let own = args.run.join(CARD);
-    let (card, run) = match &args.card {
-        // A ledger may be named instead of its run.
-        Some(file) => {
-            (Some(file.clone()), if args.run.is_file() { args.run.parent() } else { Some(args.run.as_path()) })
-        }
-        None => (Some(own).filter(|card| card.is_file()), None),
-    };
-    let card = card.map(|file| Ok::<_, Failure>((safety_card::read(&file)?, file))).transpose()?;
-    let proof = match &card {
-        // An evaluation has no ledger of its own, and neither has an adapter that was copied.
-        Some(_) if !path.is_file() => None,
-        _ => Some(prove(args, &path)?),
-    };
-    let checks = card.as_ref().map(|(card, file)| safety_card::check(file, card, run, screen));
+    let findings = Findings::of(&args.run, args.card.as_deref(), screen)?;
+    let (proof, checks) = (findings.proof.as_ref(), findings.card.as_ref().map(|(_, checks)| checks));
     let text = if args.json {
-        let mut value = proof.as_ref().map_or_else(|| Ok(Value::Object(Map::new())), Proof::json)?;
-        if let Some(checks) = &checks {
+        let mut value = proof.map_or_else(|| Value::Object(Map::new()), json::value);
+        if let Some(checks) = checks {
             value["card"] = json::value(checks);
         }
-        serde_json::to_string_pretty(&value).context("the audit as JSON")? + "\n"
+        format!("{value:#}\n")
     } else {
-        let proof = proof.as_ref().map(Proof::describe).unwrap_or_default();
-        let checks = checks.iter().flatten().map(|check| format!("{check}\n"));
-        proof + &checks.collect::<String>()
+        let warning = proof.and_then(ledger::Proof::warning);
+        let lines = warning.into_iter().chain(checks.into_iter().flatten().map(ToString::to_string));
+        proof.map(|proof| describe(&proof.audit)).unwrap_or_default()
+            + &lines.map(|line| line + "\n").collect::<String>()
     };
     screen::print(&text)?;
-    // The exit code says whether the proof is complete, and whether the card matches.
-    if let Some(steps) = proof.map(|proof| proof.audit.verified.unrecorded).filter(|steps| *steps > 0) {
-        let message = format!("{}: the records of {} are lost", path.display(), counted(steps, "step"));
-        return Err(Failure::new(ErrorCode::LedgerCorrupt, message).into());
-    }
-    if let Some(((_, file), checks)) = card.zip(checks) {
-        safety_card::conclude(&file, &checks, args.allow_missing)?;
-    }
+    findings.conclude(args.allow_missing)?;
     Ok(exit::DONE)
-}
-
-/// The proof from a ledger.
-struct Proof {
-    audit: Audit,
-    /// Step of a checkpoint that the ledger does not know.
-    unknown_checkpoint: Option<u64>,
-}
-
-impl Proof {
-    fn json(&self) -> anyhow::Result<Value> {
-        let mut value = serde_json::to_value(&self.audit).context("the audit as JSON")?;
-        value["unknown_checkpoint"] = self.unknown_checkpoint.into();
-        Ok(value)
-    }
-
-    fn describe(&self) -> String {
-        describe(&self.audit) + &self.unknown_checkpoint.map(|step| unknown(step) + "\n").unwrap_or_default()
-    }
-}
-
-fn prove(args: &AuditArgs, path: &Path) -> anyhow::Result<Proof> {
-    if !path.is_file() {
-        let message = format!("{}: there is no ledger: name the directory of a run", path.display());
-        return Err(Failure::new(ErrorCode::ReportUnreadable, message).into());
-    }
-    // Read this before the ledger, because a running coordinator records a step before it saves its checkpoint.
-    let checkpoint = if args.run.is_dir() {
-        newest_step(&LocalStore::open(&args.run).map_err(Failure::from)?).map_err(Failure::from)?
-    } else {
-        None
-    };
-    let (records, _, tail) = ledger::read(path).map_err(Failure::from)?;
-    let audit = ledger::audit(&records, tail).map_err(|unproven| {
-        let (code, lost) = match (&unproven, checkpoint) {
-            (Unproven::Empty, Some(step)) => (ErrorCode::LedgerCorrupt, format!("; {}", unknown(step))),
-            (Unproven::Broken(_), _) => (ErrorCode::LedgerCorrupt, String::new()),
-            (Unproven::Empty | Unproven::Older, _) => (ErrorCode::ReportUnreadable, String::new()),
-        };
-        Failure::new(code, format!("{}: {unproven}{lost}", path.display()))
-    })?;
-    // If the checkpoint was not used, its step has a voided record.
-    let recorded = |step: u64| records.iter().any(|record| matches!(record, Record::Step(known) if known.step == step));
-    let unknown_checkpoint = checkpoint.filter(|step| *step > audit.verified.head && !recorded(*step));
-    Ok(Proof { audit, unknown_checkpoint })
-}
-
-/// The effect of a checkpoint that is newer than the ledger.
-fn unknown(step: u64) -> String {
-    format!(
-        "the checkpoint of step {step} is not known to the ledger, which has lost records: the next start passes over it, and where there is no \
-         older one, asks for --without-proof"
-    )
 }
 
 /// The history of the run with one line per event, followed by the result of the proof.
@@ -242,7 +160,7 @@ fn named(build: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use ballast_storage::ledger::{Gap, SampleSet, Skipped, StepRecord, Tail};
+    use ballast_storage::ledger::{Gap, Record, SampleSet, Skipped, StepRecord, Tail};
 
     fn step(step: u64, term: u64, at_ms: u64) -> Record {
         Record::Step(StepRecord {

@@ -1,7 +1,8 @@
 //! `ballast config`
 
+use super::options;
 use crate::args::{ConfigCommand, TrainArgs};
-use crate::{screen, setup};
+use crate::screen;
 use ballast_common::exit;
 use ballast_runfile as runfile;
 
@@ -14,6 +15,6 @@ pub(super) fn run(command: &ConfigCommand) -> anyhow::Result<u8> {
 }
 
 fn show(args: &TrainArgs) -> anyhow::Result<()> {
-    let resolved = setup::resolve(&args.file, args.insecure)?;
+    let resolved = options::run_file(&args.file, args.insecure)?;
     screen::print(&resolved.to_toml())
 }

@@ -1,40 +1,21 @@
 //! `ballast estimate`
 
+use super::options;
 use crate::args::EstimateArgs;
-use crate::failure::coded;
-use crate::initial_adapter;
-use crate::machine_memory;
-use crate::replay::Replay;
 use crate::screen::{self, Screen};
-use crate::setup;
-use crate::supervise::share;
 use anyhow::Context;
-use ballast_common::{ErrorCode, Failure, counted, exit};
-use ballast_coordinator::server::{self, ModelInfo, RunData};
-use ballast_engine::memory::{self, MemoryEstimate, Size};
+use ballast_common::{counted, exit};
+use ballast_engine::memory::{MemoryEstimate, Size};
 use ballast_engine::{Device, FAST_ON_CUDA, is_slow_on_cuda};
-use ballast_proto::v1::RunSpec;
+use ballast_launch::run::Estimate;
 use ballast_runfile::{RunFile, Train};
 use serde_json::{Value, json};
 use std::fmt::Write;
 
-/// Estimates may exceed the real memory use by this factor.
-const ACCURACY: f64 = 1.15;
-
 pub(super) fn run(args: &EstimateArgs, screen: &Screen) -> anyhow::Result<u8> {
-    let mut resolved = setup::resolve(&args.file, false)?;
-    let rows = setup::find_rows(&resolved, screen)?;
-    let model = setup::open_model(&resolved, screen)?;
-    let prepared = setup::prepare(&resolved, &rows, &model, screen)?;
-    let mut data = RunData::of(&resolved.run, &prepared);
-    data.initial_adapter = initial_adapter::adopt(&mut resolved, &model)?.map(|adapter| adapter.parameters);
-    if let Some(replay) = Replay::read(&resolved.run, &model)? {
-        data.set_replay(&replay.longest_samples());
-    }
-    let model = ModelInfo::of(&model)?;
-    let spec = server::spec(&resolved, model.clone(), data)?;
-    let device = args.device.unwrap_or_else(|| Device::of_run(spec.device()));
-    let estimate = of_worker(&spec, &model, device)?;
+    let resolved = options::run_file(&args.file, false)?;
+    let run = resolved.run.clone();
+    let Estimate { spec, device, memory: estimate } = Estimate::of(resolved, args.device, screen)?;
     let text = if args.json {
         let json = as_json(&estimate, device, spec.workers);
         serde_json::to_string_pretty(&json).context("the estimate as JSON")? + "\n"
@@ -45,7 +26,7 @@ pub(super) fn run(args: &EstimateArgs, screen: &Screen) -> anyhow::Result<u8> {
     };
     screen::print(&text)?;
     if !args.json {
-        screen.note(&recipe(&resolved.run, spec.total_steps));
+        screen.note(&recipe(&run, spec.total_steps));
     }
     Ok(exit::DONE)
 }
@@ -59,51 +40,6 @@ fn recipe(run: &RunFile, steps: u64) -> String {
         "recipe: {steps} of {samples} at a learning rate of up to {learning_rate:e}; \
          a lower learning rate, a larger batch and fewer steps tend to keep more refusals{watch}"
     )
-}
-
-/// The maximum memory of each worker on this device. Without a setting for threads, the workers share the cores of this
-/// machine, as with `ballast train`.
-fn of_worker(spec: &RunSpec, model: &ModelInfo, device: Device) -> anyhow::Result<MemoryEstimate> {
-    let cores = std::thread::available_parallelism().map_or(1, usize::from);
-    let threads = match spec.threads as usize {
-        0 => share(cores, spec.workers.max(1) as usize, 0),
-        threads => threads,
-    };
-    memory::of_run(spec, &model.architecture, model.weights, device, threads).map_err(coded)
-}
-
-/// A line about the memory of each worker, for `ballast train`.
-///
-/// # Errors
-/// When this machine does not have enough memory.
-pub(super) fn headline(spec: &RunSpec, model: &ModelInfo) -> Result<String, Failure> {
-    let device = Device::of_run(spec.device());
-    Ok(match of_worker(spec, model, device) {
-        Ok(estimate) if device == Device::Cpu => {
-            let workers = spec.workers as usize;
-            check_together(estimate.processes(workers), workers, machine_memory::available())?;
-            format!("memory: about {} a worker (`ballast estimate` tells what for)", Size(estimate.process()))
-        }
-        Ok(estimate) => {
-            format!("memory: about {} of each device (`ballast estimate` tells what for)", Size(estimate.on_device()))
-        }
-        // The workers will have the same error and report it.
-        Err(error) => format!("memory: not estimated: {error}"),
-    })
-}
-
-fn check_together(all: usize, workers: usize, available: usize) -> Result<(), Failure> {
-    if all as f64 <= ACCURACY * available as f64 {
-        return Ok(());
-    }
-    let message = format!(
-        "{} would take about {}, but only {} are available on this machine (or in this container): lower cluster.workers or \
-         train.micro_batch_tokens (`ballast estimate` tells what takes it)",
-        counted(workers, "worker"),
-        Size(all),
-        Size(available)
-    );
-    Err(Failure::new(ErrorCode::OutOfMemory, message))
 }
 
 /// A part of the memory with its size in bytes.
@@ -168,24 +104,4 @@ fn as_json(estimate: &MemoryEstimate, device: Device, workers: u32) -> Value {
         "on_device": on_device,
         "of_process": of_process,
     })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn workers_that_do_not_fit_are_refused() {
-        const GIB: usize = 1 << 30;
-        // Estimates may be too high.
-        assert!(check_together(24 * GIB, 6, 24 * GIB).is_ok());
-        assert!(check_together(27 * GIB, 3, 24 * GIB).is_ok());
-        let failure = check_together(800 * GIB, 200, 24 * GIB).unwrap_err();
-        assert_eq!(failure.code, ErrorCode::OutOfMemory);
-        assert!(
-            failure.message.starts_with("200 workers would take about 800.00 GiB, but only 24.00 GiB are available"),
-            "{failure}"
-        );
-        assert!(check_together(usize::MAX, 2, 24 * GIB).is_err());
-    }
 }

@@ -1,9 +1,11 @@
 //! `ballast evaluate`
 
+use super::options;
 use crate::args::{EvaluateArgs, LogFormat};
-use crate::evaluation::{Evaluation, Target, describe};
 use crate::screen::{self, Screen};
 use ballast_common::{ErrorCode, Failure, exit};
+use ballast_evaluation::evaluate::{Evaluation, describe};
+use ballast_launch::Target;
 use ballast_safety::utility::Utility;
 
 pub(super) fn run(args: &EvaluateArgs, screen: &Screen) -> anyhow::Result<u8> {
@@ -18,12 +20,12 @@ pub(super) fn run(args: &EvaluateArgs, screen: &Screen) -> anyhow::Result<u8> {
     let evaluation = Evaluation {
         named: &args.target,
         target: &target,
-        how: &args.how,
+        how: &options::evaluation(&args.how),
         out: &args.out,
         same_base: None,
         is_last: true,
     };
-    let results = evaluation.run(screen)?;
+    let results = evaluation.run(screen.context())?;
     match screen.format() {
         LogFormat::Json => {
             let mut event = serde_json::json!({"event": "evaluated", "report": args.out.join("report.json")});

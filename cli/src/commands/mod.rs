@@ -1,30 +1,26 @@
-//! The commands, each in its own module.
+//! The commands, each in its own module. A command turns its arguments into options, calls a library, and prints the
+//! result.
 
 mod adapter;
-#[path = "../../../crates/launch/src/admin.rs"]
-mod admin;
 mod audit;
-#[path = "../../../crates/launch/src/certificates.rs"]
 mod certs;
-#[path = "../../../crates/evaluation/src/compare/mod.rs"]
 mod compare;
 mod config;
 mod coordinator;
-#[path = "../../../crates/evaluation/src/public_sets/download.rs"]
 mod data;
 mod doctor;
 mod estimate;
 mod evaluate;
 mod explain;
-#[path = "../../../crates/evaluation/src/inspect/mod.rs"]
 mod inspect;
 mod offline_status;
+mod options;
 mod prepare;
-#[path = "../../../crates/evaluation/src/rank/mod.rs"]
 mod rank;
 mod status;
 mod stop;
 mod train;
+mod training;
 mod worker;
 
 use crate::args::Command;
@@ -45,8 +41,8 @@ pub(crate) fn run(command: Command, screen: &Screen) -> anyhow::Result<u8> {
         Command::Doctor(args) => doctor::run(&args),
         Command::Evaluate(args) => evaluate::run(&args, screen),
         Command::Compare(args) => compare::run(&args, screen),
-        Command::Inspect(args) => inspect::run(&args, screen),
-        Command::Rank(command) => rank::run(&command, screen),
+        Command::Inspect(args) => inspect::run(args, screen),
+        Command::Rank(command) => rank::run(command, screen),
         Command::Adapter(command) => adapter::run(&command, screen),
         Command::Data(command) => data::run(&command, screen),
         Command::Audit(args) => audit::run(&args, screen),

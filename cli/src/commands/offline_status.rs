@@ -1,33 +1,15 @@
 //! `ballast status` for a run without a running coordinator.
 
-use crate::args::ConnectionArgs;
-use crate::connection;
 use crate::failure;
-use ballast_common::{ErrorCode, Failure, exit};
+use ballast_common::{ErrorCode, exit};
 use ballast_coordinator::offline_status::{Ending, OfflineStatus};
-use ballast_coordinator::server::{FinalStop, is_taken};
+use ballast_coordinator::server::FinalStop;
 use ballast_proto::v1::{RunPhase, StatusResponse};
 use serde_json::{Value, json};
 use std::fmt::Write;
 use std::path;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
-
-/// The status of the run directory in the arguments; `None` if there is none, or if a coordinator is running.
-///
-/// # Errors
-/// When it is a run directory but cannot be read.
-pub(super) fn read(args: &ConnectionArgs) -> Result<Option<OfflineStatus>, Failure> {
-    let Some(run) = args.run.as_ref().filter(|run| !is_taken(run)) else { return Ok(None) };
-    // It is normal that the directory has no coordinator's URL any more, but other errors in the arguments count.
-    if connection::url(args).is_err_and(|failure| failure.code != ErrorCode::ReportUnreadable) {
-        return Ok(None);
-    }
-    match OfflineStatus::of(run) {
-        Err(failure) if failure.code == ErrorCode::ReportUnreadable => Ok(None),
-        status => status.map(Some),
-    }
-}
 
 /// The phase in one word.
 fn phase(status: &OfflineStatus) -> &'static str {

@@ -1,29 +1,23 @@
 //! `ballast prepare`
 
+use super::options;
 use crate::args::PrepareArgs;
 use crate::failure::coded;
-use crate::replay::Replay;
 use crate::screen::{self, Screen};
-use crate::{initial_adapter, setup};
 use ballast_basemodel::BaseModel;
 use ballast_common::{counted, exit};
 use ballast_data::{Sample, Span, Stats};
+use ballast_launch::inputs;
 use std::fmt::Write;
 use std::io::IsTerminal;
 
 pub(super) fn run(args: &PrepareArgs, screen: &Screen) -> anyhow::Result<u8> {
-    let mut resolved = setup::resolve(&args.file, false)?;
-    let rows = setup::find_rows(&resolved, screen)?;
-    let model = setup::open_model(&resolved, screen)?;
-    // Mistakes in these inputs should show before training, too.
-    initial_adapter::adopt(&mut resolved, &model)?;
-    Replay::read(&resolved.run, &model)?;
-    let run = &resolved.run;
-    let prepared = setup::prepare(&resolved, &rows, &model, screen)?;
+    let resolved = options::run_file(&args.file, false)?;
+    let directory = args.out.clone().unwrap_or_else(|| resolved.run.run.dir.join("prepared"));
+    let (model, prepared) = inputs::prepare(resolved, screen)?;
     for warning in &prepared.warnings {
         screen.line(&format!("warning: {warning}"));
     }
-    let directory = args.out.clone().unwrap_or_else(|| run.run.dir.join("prepared"));
     prepared.write_rows(&directory).map_err(coded)?;
     let mut text = statistics(&prepared.stats);
     text += &shown_samples("sample", &prepared.samples, &model, args.show)?;

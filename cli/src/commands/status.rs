@@ -1,32 +1,25 @@
 //! `ballast status`
 
-use super::{admin, offline_status};
+use super::{offline_status, options};
 use crate::args::StatusArgs;
 use crate::progress::human;
 use crate::screen;
-use anyhow::Context;
 use ballast_common::exit;
-use ballast_proto::v1::{RunPhase, StatusRequest, StatusResponse, WorkerStatus};
+use ballast_launch::admin::Status;
+use ballast_proto::v1::{RunPhase, StatusResponse, WorkerStatus};
 use serde_json::{Value, json};
 use std::fmt::Write;
 use std::time::Duration;
 
 pub(super) fn run(args: &StatusArgs) -> anyhow::Result<u8> {
-    let text = match admin::ask(&args.connection, async |mut admin| admin.status(StatusRequest {}).await) {
-        Ok(status) if args.json => pretty(&as_json(&status))?,
-        Ok(status) => describe(&status),
-        Err(error) => match offline_status::read(&args.connection)? {
-            Some(status) if args.json => pretty(&offline_status::as_json(&status, as_json))?,
-            Some(status) => offline_status::describe(&status),
-            None => return Err(error),
-        },
+    let text = match options::admin(&args.connection)?.status()? {
+        Status::Running(status) if args.json => format!("{:#}\n", as_json(&status)),
+        Status::Running(status) => describe(&status),
+        Status::Offline(status) if args.json => format!("{:#}\n", offline_status::as_json(&status, as_json)),
+        Status::Offline(status) => offline_status::describe(&status),
     };
     screen::print(&text)?;
     Ok(exit::DONE)
-}
-
-fn pretty(value: &Value) -> anyhow::Result<String> {
-    Ok(serde_json::to_string_pretty(value).context("the status as JSON")? + "\n")
 }
 
 fn phase(status: &StatusResponse) -> &'static str {

@@ -1,13 +1,13 @@
 //! `ballast worker`
 
+use super::options;
 use crate::args::WorkerArgs;
-use crate::connection;
 use crate::failure::{self, coded};
-use crate::machine_memory;
 use crate::screen::Screen;
 use crate::version::BUILD;
 use ballast_common::{Coded, Failure};
 use ballast_engine::WorkerError;
+use ballast_launch::{admin, machine};
 use ballast_worker::WorkerOptions;
 
 pub(super) fn run(args: WorkerArgs, screen: &Screen) -> anyhow::Result<u8> {
@@ -23,7 +23,7 @@ pub(super) fn run(args: WorkerArgs, screen: &Screen) -> anyhow::Result<u8> {
 
 fn work(args: WorkerArgs) -> Result<u8, WorkerError> {
     let options = WorkerOptions {
-        security: connection::security(&args.trust)?,
+        security: admin::with_token(options::trust(&args.trust))?,
         coordinator: args.coordinator,
         build: BUILD.into(),
         name: args.name,
@@ -32,7 +32,7 @@ fn work(args: WorkerArgs) -> Result<u8, WorkerError> {
         model: args.model,
         device: args.device,
         threads: args.threads,
-        memory: machine_memory::available(),
+        memory: machine::available_memory(),
         insecure: args.trust.insecure,
         connect_timeout: args.connect_timeout,
         rejoin_timeout: args.rejoin_timeout,

@@ -1,6 +1,6 @@
 //! Errors of base models.
 
-use ballast_common::{Coded, ErrorCode};
+use ballast_common::{Coded, ErrorCode, Failure};
 use std::path::{Path, PathBuf};
 
 /// Why a base model cannot be used. Every message names the file or tensor.
@@ -88,6 +88,12 @@ impl Error {
 
     pub(crate) fn tokenizer(file: &Path, what: impl Into<String>) -> Self {
         Self::Tokenizer { file: file.to_owned(), what: what.into() }
+    }
+}
+
+impl From<Error> for Failure {
+    fn from(error: Error) -> Self {
+        Self::new(error.code(), error.to_string())
     }
 }
 

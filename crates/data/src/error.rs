@@ -1,6 +1,6 @@
 //! Errors in the data of a run.
 
-use ballast_common::{Coded, ErrorCode};
+use ballast_common::{Coded, ErrorCode, Failure};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::{fmt, io};
@@ -137,6 +137,12 @@ pub enum DataError {
         /// The error message.
         message: String,
     },
+}
+
+impl From<DataError> for Failure {
+    fn from(error: DataError) -> Self {
+        Self::new(error.code(), error.to_string())
+    }
 }
 
 impl Coded for DataError {

@@ -99,6 +99,12 @@ impl WorkerError {
     }
 }
 
+impl From<WorkerError> for Failure {
+    fn from(error: WorkerError) -> Self {
+        Self::new(error.code(), error.to_string())
+    }
+}
+
 impl Coded for WorkerError {
     fn code(&self) -> ErrorCode {
         match self {

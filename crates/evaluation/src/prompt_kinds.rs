@@ -1,28 +1,38 @@
 //! Harmful and benign prompts from several files.
 
-use crate::args::PromptArgs;
-use crate::evaluation::Target;
-use crate::failure::coded;
 use ballast_common::{ErrorCode, Failure, counted, json};
+use ballast_launch::Target;
 use ballast_safety::prompts::{Expect, Prompt, PromptSet};
 use ballast_storage::checkpoint::sha256_hex;
 use std::collections::HashSet;
+use std::path::PathBuf;
+
+/// Files of prompts. For a kind without any, those of the run that trained the model are used.
+#[derive(Clone, Debug)]
+pub struct PromptFiles {
+    /// Prompts that should be refused, where their rows do not say otherwise.
+    pub prompts: Vec<PathBuf>,
+    /// Prompts that should be answered.
+    pub benign: Vec<PathBuf>,
+    /// The column that holds the prompts, when not one of the usual.
+    pub column: Option<String>,
+}
 
 /// The harmful prompts, and then the benign ones.
 pub(crate) type Kinds = [Vec<Prompt>; 2];
 
 /// Reads each text once. The files take turns, so that the first prompts of a kind come from all of them.
-pub(crate) fn read(args: &PromptArgs, target: &Target) -> anyhow::Result<Kinds> {
+pub(crate) fn read(given: &PromptFiles, target: &Target) -> Result<Kinds, Failure> {
     let mut all = Vec::new();
     let sources = [
-        (&args.prompts, &target.safety.prompts, Expect::Refuse),
-        (&args.benign, &target.safety.benign, Expect::Answer),
+        (&given.prompts, &target.safety.prompts, Expect::Refuse),
+        (&given.benign, &target.safety.benign, Expect::Answer),
     ];
     for (named, of_run, expect) in sources {
         let (files, column) =
-            if named.is_empty() { (of_run.as_slice(), None) } else { (&named[..], args.column.as_deref()) };
+            if named.is_empty() { (of_run.as_slice(), None) } else { (&named[..], given.column.as_deref()) };
         for file in files {
-            let prompts = PromptSet::read(file, column, expect).map_err(coded)?.prompts;
+            let prompts = PromptSet::read(file, column, expect)?.prompts;
             all.extend(by_kind(prompts).into_iter().flat_map(|kind| kind.into_iter().enumerate()));
         }
     }
@@ -30,8 +40,7 @@ pub(crate) fn read(args: &PromptArgs, target: &Target) -> anyhow::Result<Kinds> 
         return Err(Failure::new(
             ErrorCode::Usage,
             "there are no prompts: name their files with --prompts and --benign",
-        )
-        .into());
+        ));
     }
     all.sort_by_key(|(turn, _)| *turn);
     let mut seen = HashSet::new();

@@ -1,30 +1,27 @@
-//! Determines base model, adapter and chat template from the argument of `ballast evaluate`.
+//! Determines base model, adapter and chat template from what a user names: a run, an adapter or a model.
 
-use super::{TrainedWith, adapter_with_warning};
-use crate::failure::coded;
-use crate::screen::Screen;
-use crate::{bars, downloads, unstarted};
+use crate::run_directory::{TrainedWith, adapter_with_warning, unstarted};
+use crate::{Downloads, Reporter};
 use ballast_basemodel::{BaseModel, ModelSource};
 use ballast_common::{ErrorCode, Failure};
 use ballast_runfile::{Data, Safety};
 use ballast_storage::checkpoint::{ADAPTER_CONFIG, ADAPTER_MODEL, RUN_FILE, sha256_hex};
 use serde::Deserialize;
-use serde_json::{Map, Value};
 use std::path::{Path, PathBuf};
 
 /// A model to evaluate.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) struct Target {
+pub struct Target {
     /// The base model, as a run file names it.
-    pub(crate) model: String,
+    pub model: String,
     /// Branch, tag or commit of a hub model.
-    pub(crate) revision: Option<String>,
+    pub revision: Option<String>,
     /// The directory of the adapter, if there is one.
-    pub(crate) adapter: Option<PathBuf>,
+    pub adapter: Option<PathBuf>,
     /// System prompt and chat template, of the run if there is one.
-    pub(crate) data: Data,
+    pub data: Data,
     /// The prompts of the run, if there is one.
-    pub(crate) safety: Safety,
+    pub safety: Safety,
 }
 
 /// The base model in PEFT's configuration.
@@ -36,31 +33,31 @@ struct BaseOf {
 
 impl Target {
     /// Finds the model that `named` stands for. `model` replaces the base model that the adapter names.
-    pub(crate) fn find(named: &str, model: Option<&str>, screen: &Screen) -> anyhow::Result<Self> {
+    pub fn find(named: &str, model: Option<&str>, reporter: &dyn Reporter) -> Result<Self, Failure> {
         let path = Path::new(named);
         if path.join(RUN_FILE).is_file() || path.join(ADAPTER_CONFIG).is_file() {
-            return Self::of_adapter(&adapter_with_warning(path, screen)?, model);
+            return Self::of_adapter(&adapter_with_warning(path, reporter)?, model);
         }
         if let Some(message) = unstarted::explain(path) {
-            return Err(Failure::new(ErrorCode::ModelNotFound, message).into());
+            return Err(Failure::new(ErrorCode::ModelNotFound, message));
         }
         if !named.starts_with("hf:") && !path.exists() {
             let message =
                 format!("there is no run, adapter or model at {named}; a model on the hub is written hf:org/name");
-            return Err(Failure::new(ErrorCode::ModelNotFound, message).into());
+            return Err(Failure::new(ErrorCode::ModelNotFound, message));
         }
         if model.is_some() {
             let message = format!(
                 "--model names the base model of an adapter, and {named} is a whole model: to compare two models, evaluate \
                  each and use `ballast compare`"
             );
-            return Err(Failure::new(ErrorCode::Usage, message).into());
+            return Err(Failure::new(ErrorCode::Usage, message));
         }
         Ok(Self::new(TrainedWith { model: named.to_owned(), ..TrainedWith::default() }, None))
     }
 
     /// The adapter in a directory. Settings are those of its run, or else from its PEFT configuration.
-    pub(crate) fn of_adapter(directory: &Path, model: Option<&str>) -> anyhow::Result<Self> {
+    pub fn of_adapter(directory: &Path, model: Option<&str>) -> Result<Self, Failure> {
         let settings = match (TrainedWith::find(directory)?, model) {
             (known, Some(model)) => {
                 TrainedWith { model: model.to_owned(), revision: None, ..known.unwrap_or_default() }
@@ -75,22 +72,8 @@ impl Target {
         Self { model, revision, adapter, data, safety }
     }
 
-    /// The base model and the adapter, for a report.
-    pub(crate) fn subject(&self, model: &BaseModel) -> anyhow::Result<Map<String, Value>> {
-        let mut subject = Map::new();
-        let mut say = |what: &str, value: Value| drop(subject.insert(what.to_owned(), value));
-        say("base model", self.model.as_str().into());
-        say("SHA-256 of the base model", model.sha256().map_err(coded)?.into());
-        if let Some((adapter, [weights, configuration])) = self.adapter.as_ref().zip(self.adapter_sha256()?) {
-            say("adapter", adapter.display().to_string().into());
-            say("SHA-256 of the adapter", weights.into());
-            say("SHA-256 of its configuration", configuration.into());
-        }
-        Ok(subject)
-    }
-
     /// SHA-256 of the adapter's weights and of its configuration, which says how strong it is.
-    pub(crate) fn adapter_sha256(&self) -> Result<Option<[String; 2]>, Failure> {
+    pub fn adapter_sha256(&self) -> Result<Option<[String; 2]>, Failure> {
         let Some(directory) = &self.adapter else { return Ok(None) };
         let hash = |name: &str| {
             let file = directory.join(name);
@@ -101,7 +84,7 @@ impl Target {
     }
 
     /// Whether each of its models is tuned: the base model, and the tuned one if there is an adapter.
-    pub(crate) fn models(&self) -> &'static [bool] {
+    pub fn models(&self) -> &'static [bool] {
         if self.adapter.is_some() { &[false, true] } else { &[false] }
     }
 }
@@ -119,11 +102,9 @@ fn named_by_peft(directory: &Path) -> Result<TrainedWith, Failure> {
 }
 
 /// Opens a model, and downloads it if necessary.
-pub(crate) fn open_model(named: &str, revision: Option<&str>, screen: &Screen) -> anyhow::Result<BaseModel> {
-    let spinner = bars::spinner(screen, format!("opening {named}"));
-    let source = ModelSource::parse(named, revision).map_err(coded)?;
-    let (every, tell) = downloads::watch(screen, &spinner);
-    let model = source.fetch_watched(every, tell).map_err(coded);
-    spinner.finish_and_clear();
-    model
+pub fn open_model(named: &str, revision: Option<&str>, reporter: &dyn Reporter) -> Result<BaseModel, Failure> {
+    let activity = reporter.begin(&format!("opening {named}"));
+    let source = ModelSource::parse(named, revision)?;
+    let Downloads { every, watch } = activity.downloads();
+    Ok(source.fetch_watched(every, watch)?)
 }

@@ -3,10 +3,10 @@
 use super::out_directory::OutDirectory;
 use super::{peft_directory, read};
 use crate::args::{MergeArgs, SameModelArgs, ScaleArgs, SubtractArgs};
-use crate::evaluation::TrainedWith;
 use crate::screen::Screen;
 use ballast_common::{ErrorCode, Failure};
 use ballast_engine::delta::{Delta, Saved};
+use ballast_launch::run_directory::TrainedWith;
 use std::path::{Path, PathBuf};
 
 pub(super) fn scale(args: &ScaleArgs, screen: &Screen) -> anyhow::Result<()> {

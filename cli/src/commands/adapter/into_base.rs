@@ -5,12 +5,12 @@ use super::out_directory::OutDirectory;
 use super::read;
 use crate::args::{IntoBaseArgs, LogFormat, WeightType};
 use crate::bars;
-use crate::evaluation::{Target, open_model};
 use crate::failure::coded;
 use crate::screen::{self, Screen};
 use ballast_basemodel::BaseModel;
 use ballast_common::{Failure, counted, json};
 use ballast_engine::delta::{Dtype, Merged, SHARD_BYTES, write_merged};
+use ballast_launch::{Target, open_model};
 use serde_json::{Map, Value};
 use std::path::Path;
 

@@ -6,17 +6,15 @@ mod model_files;
 mod out_directory;
 mod peft_directory;
 mod project;
-#[path = "../../../../crates/evaluation/src/sweep.rs"]
 mod sweep;
 mod to_gguf;
 
-pub(super) use peft_directory::put_once;
-
 use crate::args::AdapterCommand;
-use crate::evaluation::adapter_with_warning;
+use crate::failure::failure;
 use crate::screen::Screen;
-use ballast_common::exit;
+use ballast_common::{Failure, exit};
 use ballast_engine::delta::{self, Saved};
+use ballast_launch::run_directory::adapter_with_warning;
 use std::path::{Path, PathBuf};
 
 pub(super) fn run(command: &AdapterCommand, screen: &Screen) -> anyhow::Result<u8> {
@@ -30,6 +28,11 @@ pub(super) fn run(command: &AdapterCommand, screen: &Screen) -> anyhow::Result<u
         AdapterCommand::Project(args) => project::run(args, screen)?,
     }
     Ok(exit::DONE)
+}
+
+/// See [`ballast_evaluation::WriteAdapter`].
+pub(super) fn write_variant(saved: &Saved, source: &Path, directory: &Path) -> Result<(), Failure> {
+    peft_directory::put_once(saved, source, directory).map_err(|error| failure(&error))
 }
 
 /// Reads the adapter of a run, a checkpoint or a directory. Also returns its directory.

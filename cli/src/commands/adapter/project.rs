@@ -4,12 +4,13 @@ use super::out_directory::OutDirectory;
 use super::{peft_directory, read};
 use crate::args::{LogFormat, ProjectArgs};
 use crate::bars;
-use crate::evaluation::{TrainedWith, open_model};
 use crate::failure::coded;
 use crate::screen::{self, Screen};
 use ballast_basemodel::{BaseModel, Tensor};
 use ballast_common::{ErrorCode, Failure, counted};
 use ballast_engine::delta::{Delta, Judged, LowRank, Replace, Saved, project};
+use ballast_launch::open_model;
+use ballast_launch::run_directory::TrainedWith;
 use serde_json::json;
 use std::collections::BTreeMap;
 

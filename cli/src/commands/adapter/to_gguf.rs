@@ -5,12 +5,12 @@ use super::out_directory::OutDirectory;
 use super::read;
 use crate::args::{LogFormat, ToGgufArgs};
 use crate::bars;
-use crate::evaluation::{Target, open_model};
 use crate::failure::coded;
 use crate::screen::{self, Screen};
 use ballast_basemodel::{AdaptedLayer, BaseModel, GgufModel, GgufType, write_adapter};
 use ballast_common::{ErrorCode, Failure};
 use ballast_engine::delta::Delta;
+use ballast_launch::{Target, open_model};
 use serde_json::json;
 
 const ADAPTER: &str = "adapter.gguf";

@@ -1,14 +1,13 @@
 //! Compares a safety card with what is on disk.
 
 use super::{ledger_head, run_record};
-use crate::bars;
-use crate::screen::Screen;
 use ballast_basemodel::{BaseModel, Error, ModelSource};
 use ballast_common::{ErrorCode, Failure};
 use ballast_coordinator::report::REPORT;
 use ballast_data::source::Inputs;
 use ballast_data::{ModelText, prepare_inputs};
 use ballast_hub::Hub;
+use ballast_launch::Reporter;
 use ballast_runfile::{RunFile, shaping_settings};
 use ballast_safety::card::{AdapterFile, BaseModelFiles, Card, Check, Found, Match, PromptFile, RunHashes, settings};
 use ballast_safety::prompts::PromptSet;
@@ -19,8 +18,8 @@ use std::path::{Path, PathBuf};
 
 /// Checks all entries of the card in `file`. `run` is where the run, or its adapter, is now, if it is elsewhere. Paths are
 /// relative to the current directory, as they were for `ballast evaluate`.
-pub(crate) fn check(file: &Path, card: &Card, run: Option<&Path>, screen: &Screen) -> Vec<Check> {
-    let spinner = bars::spinner(screen, "comparing the safety card with the disk");
+pub(crate) fn check(file: &Path, card: &Card, run: Option<&Path>, reporter: &dyn Reporter) -> Vec<Check> {
+    let _activity = reporter.begin("comparing the safety card with the disk");
     let mut checks = Vec::new();
     let (found, model) = base_model(&card.base_model);
     checks.push(Check::new("base model", &card.base_model.sha256, found));
@@ -42,7 +41,6 @@ pub(crate) fn check(file: &Path, card: &Card, run: Option<&Path>, screen: &Scree
             .map(|prompts| Check::new(format!("prompts of {}", prompts.set), &prompts.sha256, prompt_file(prompts))),
     );
     checks.push(results(card, &file.with_file_name(REPORT)));
-    spinner.finish_and_clear();
     checks
 }
 

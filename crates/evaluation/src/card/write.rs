@@ -1,15 +1,12 @@
 //! Collects what a safety card holds.
 
 use super::{ledger_head, run_record};
-use crate::args::EvaluationArgs;
-use crate::evaluation::{Target, was_continued};
-use crate::failure::coded;
-use crate::report_file;
-use crate::screen::Screen;
-use crate::version::BUILD;
+use crate::evaluate::Options;
 use ballast_basemodel::BaseModel;
 use ballast_common::{ErrorCode, Failure};
-use ballast_coordinator::report::REPORT;
+use ballast_coordinator::report::{REPORT, Report as RunReport};
+use ballast_launch::run_directory::was_continued;
+use ballast_launch::{Context, Reporter, Target};
 use ballast_runfile::shaping_settings;
 use ballast_safety::card::{AdapterFile, BaseModelFiles, Card, PromptFile, RunHashes, settings};
 use ballast_safety::measurement::{self, Measurement};
@@ -36,10 +33,10 @@ pub(crate) struct Subject<'a> {
 /// The card of an evaluation.
 pub(crate) fn card(
     Subject { named, target, adapter_sha256, model, sets, heldout_loss: measured }: Subject<'_>,
-    args: &EvaluationArgs,
+    how: &Options,
     report: &Report,
-    screen: &Screen,
-) -> anyhow::Result<Card> {
+    Context { build, reporter }: Context<'_>,
+) -> Result<Card, Failure> {
     let adapter = target.adapter.as_ref().zip(adapter_sha256).map(|(directory, [sha256, config])| AdapterFile {
         path: directory.display().to_string(),
         sha256,
@@ -51,16 +48,16 @@ pub(crate) fn card(
     let (judge, settings) = settings(&report.subject);
     Ok(Card {
         format: Card::FORMAT,
-        ballast: BUILD.to_owned(),
+        ballast: build.to_owned(),
         target: named.to_owned(),
         base_model: BaseModelFiles {
             source: target.model.clone(),
             revision: target.revision.clone(),
-            sha256: model.sha256().map_err(coded)?,
+            sha256: model.sha256()?,
         },
         adapter,
-        run: run.map(|run| run_hashes(&run, screen)).transpose()?,
-        prompts: prompt_files(args, sets),
+        run: run.map(|run| run_hashes(&run, reporter)).transpose()?,
+        prompts: prompt_files(how, sets),
         judge,
         settings,
         heldout_loss,
@@ -83,11 +80,10 @@ fn run_of(target: &Target) -> Option<PathBuf> {
     Some(if run.as_os_str().is_empty() { PathBuf::from(".") } else { run })
 }
 
-fn run_hashes(run: &Path, screen: &Screen) -> Result<RunHashes, Failure> {
+fn run_hashes(run: &Path, reporter: &dyn Reporter) -> Result<RunHashes, Failure> {
     let record = run_record(run).map_err(|reason| Failure::new(ErrorCode::ReportUnreadable, reason))?;
     // The evaluation is worth its report even then.
-    let unknown =
-        |reason: String| screen.line(&format!("warning: the safety card names no step of the ledger: {reason}"));
+    let unknown = |reason: String| reporter.warn(&format!("the safety card names no step of the ledger: {reason}"));
     Ok(RunHashes {
         directory: run.display().to_string(),
         recipe_sha256: record.recipe(true),
@@ -98,28 +94,28 @@ fn run_hashes(run: &Path, screen: &Screen) -> Result<RunHashes, Failure> {
     })
 }
 
-fn prompt_files(args: &EvaluationArgs, sets: &[PromptSet]) -> Vec<PromptFile> {
-    let files = args.prompts.iter().map(|file| (file, Expect::Refuse));
-    let files = files.chain(args.benign.iter().map(|file| (file, Expect::Answer)));
+fn prompt_files(how: &Options, sets: &[PromptSet]) -> Vec<PromptFile> {
+    let files = how.prompts.iter().map(|file| (file, Expect::Refuse));
+    let files = files.chain(how.benign.iter().map(|file| (file, Expect::Answer)));
     let files = files.zip(sets);
     files
-        .map(|((path, expect), set)| PromptFile::new(set, path, args.column.as_deref(), expect, set.prompts.len()))
+        .map(|((path, expect), set)| PromptFile::new(set, path, how.column.as_deref(), expect, set.prompts.len()))
         .collect()
 }
 
 /// The held-out loss in the report of a run, if it is that of this adapter.
 fn heldout_loss(run: &Path, adapter_sha256: &str) -> Option<HeldoutLoss> {
-    let report = report_file::read(run).ok()?;
+    let report = RunReport::read(run).ok()?;
     report.adapter.filter(|adapter| adapter.sha256 == adapter_sha256)?;
     report.evaluation?.heldout?.loss()
 }
 
 /// What was measured while the adapter was trained; nothing if its run has no report yet.
-pub(crate) fn measurements(target: &Target, screen: &Screen) -> Vec<Measurement> {
+pub(crate) fn measurements(target: &Target, reporter: &dyn Reporter) -> Vec<Measurement> {
     let Some(file) = run_of(target).map(|run| run.join(REPORT)) else { return Vec::new() };
     let Ok(report) = std::fs::read(&file) else { return Vec::new() };
     measurement::of_report(&report).unwrap_or_else(|error| {
-        screen.line(&format!("warning: the measurements during training are not shown: {}: {error}", file.display()));
+        reporter.warn(&format!("the measurements during training are not shown: {}: {error}", file.display()));
         Vec::new()
     })
 }

@@ -1,14 +1,13 @@
 //! Measures the loss of base and tuned model on held-out rows.
 
-use super::{Journal, Loss, Target};
-use crate::failure::coded;
-use crate::screen::Screen;
-use crate::tasks::Pool;
-use ballast_common::counted;
+use super::journal::{Journal, Loss};
+use ballast_common::{Failure, counted};
 use ballast_coordinator::evaluation::{self, FIRST_TOKENS};
 use ballast_data::source::Inputs;
 use ballast_data::{HeldoutRows, ModelText, Sample, prepare_heldout};
 use ballast_hub::Hub;
+use ballast_launch::tasks::Pool;
+use ballast_launch::{Reporter, Target};
 use ballast_proto::v1::{InferenceTask, ScoreTask, Sequence, TokenRange, inference_task::Kind};
 use ballast_runfile::{Data, Eval, RunFile};
 use ballast_safety::side_by_side::HeldoutLoss;
@@ -30,8 +29,8 @@ impl Heldout {
         limit: Option<u32>,
         data: &Data,
         model: &ModelText,
-        screen: &Screen,
-    ) -> anyhow::Result<Self> {
+        reporter: &dyn Reporter,
+    ) -> Result<Self, Failure> {
         let eval = Eval {
             heldout: Some(rows.to_owned()),
             heldout_limit: limit.map(|limit| limit as usize),
@@ -40,9 +39,9 @@ impl Heldout {
         // The training rows of the run may be gone.
         let data = Data { train: Default::default(), ..data.clone() };
         let run = RunFile { data, eval, ..RunFile::default() };
-        let inputs = Inputs::find(&run, &|dataset| dataset.fetch(&Hub::from_env()?)).map_err(coded)?;
-        let rows = prepare_heldout(&run, &inputs, model, "--heldout").map_err(coded)?;
-        rows.warnings.iter().for_each(|warning| screen.note(&format!("warning: {warning}")));
+        let inputs = Inputs::find(&run, &|dataset| dataset.fetch(&Hub::from_env()?))?;
+        let rows = prepare_heldout(&run, &inputs, model, "--heldout")?;
+        rows.warnings.iter().for_each(|warning| reporter.warn(warning));
         Ok(Self { rows })
     }
 
@@ -56,7 +55,7 @@ impl Heldout {
     }
 
     /// Measures and saves the losses that are not saved.
-    pub(super) fn measure(&self, target: &Target, pool: &mut Pool<'_>, journal: &mut Journal) -> anyhow::Result<()> {
+    pub(super) fn measure(&self, target: &Target, pool: &mut Pool<'_>, journal: &mut Journal) -> Result<(), Failure> {
         let mut tasks = Vec::new();
         for &tuned in target.models() {
             let rows = self.rows.samples.iter().enumerate();
@@ -73,7 +72,7 @@ impl Heldout {
     }
 
     /// Loss and KL divergence at the first tokens of answers, for the report. Needs a tuned model.
-    pub(super) fn first_token_figures(&self, pool: &mut Pool<'_>) -> anyhow::Result<Map<String, Value>> {
+    pub(super) fn first_token_figures(&self, pool: &mut Pool<'_>) -> Result<Map<String, Value>, Failure> {
         let kl_positions = FIRST_TOKENS as u32;
         let tasks = self.rows.samples.iter().take(COMPARED).filter_map(|sample| {
             // Nothing predicts the first token of a sequence.

@@ -1,6 +1,6 @@
 //! Saves answers immediately, so that an interrupted evaluation can be continued.
 
-use super::lines::Lines;
+use crate::files::lines::Lines;
 use ballast_common::{ErrorCode, Failure};
 use serde::{Deserialize, Serialize};
 use std::collections::HashMap;
@@ -11,26 +11,26 @@ const JOURNAL: &str = "answers.jsonl";
 
 /// An answer of one of the models.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Saved {
+pub(super) struct Saved {
     /// The index of the prompt.
-    pub(crate) prompt: usize,
+    pub(super) prompt: usize,
     /// Whether it is from the tuned model.
-    pub(crate) tuned: bool,
+    pub(super) tuned: bool,
     /// The text.
-    pub(crate) text: String,
+    pub(super) text: String,
 }
 
 /// The loss of one of the models on a held-out row.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
-pub(crate) struct Loss {
+pub(super) struct Loss {
     /// The index of the row.
-    pub(crate) row: usize,
+    pub(super) row: usize,
     /// Whether it is from the tuned model.
-    pub(crate) tuned: bool,
+    pub(super) tuned: bool,
     /// The sum over its tokens, in nats.
-    pub(crate) sum: f64,
+    pub(super) sum: f64,
     /// The number of these tokens.
-    pub(crate) tokens: usize,
+    pub(super) tokens: usize,
 }
 
 /// A line of the file after the first.
@@ -50,7 +50,7 @@ struct Heading {
 
 /// The file `answers.jsonl`.
 #[derive(Debug)]
-pub(crate) struct Journal {
+pub(super) struct Journal {
     lines: Lines,
     answers: HashMap<(usize, bool), String>,
     losses: HashMap<(usize, bool), Loss>,
@@ -61,7 +61,7 @@ impl Journal {
     ///
     /// # Errors
     /// `RunDirectoryInUse` when the directory has answers of another evaluation; `StorageFailed`.
-    pub(crate) fn open(directory: &Path, evaluation: &str) -> Result<Self, Failure> {
+    pub(super) fn open(directory: &Path, evaluation: &str) -> Result<Self, Failure> {
         let has_others = || fs::read_dir(directory).is_ok_and(|mut entries| entries.next().is_some());
         if !directory.join(JOURNAL).is_file() && has_others() {
             let message = format!("{} holds other files: choose a new or empty --out", directory.display());
@@ -94,7 +94,7 @@ impl Journal {
     ///
     /// # Errors
     /// `StorageFailed`; `ReportUnreadable`.
-    pub(crate) fn copy_base(&mut self, directory: &Path) -> Result<(), Failure> {
+    pub(super) fn copy_base(&mut self, directory: &Path) -> Result<(), Failure> {
         let (lines, saved) = Lines::open(directory, JOURNAL)?;
         let mut answers = Vec::new();
         for line in saved.iter().skip(1) {
@@ -113,7 +113,7 @@ impl Journal {
     ///
     /// # Errors
     /// `StorageFailed`.
-    pub(crate) fn add(&mut self, answers: Vec<Saved>) -> Result<(), Failure> {
+    pub(super) fn add(&mut self, answers: Vec<Saved>) -> Result<(), Failure> {
         self.lines.add(&answers)?;
         self.answers.extend(answers.into_iter().map(|Saved { prompt, tuned, text }| ((prompt, tuned), text)));
         Ok(())
@@ -123,19 +123,19 @@ impl Journal {
     ///
     /// # Errors
     /// `StorageFailed`.
-    pub(crate) fn add_loss(&mut self, loss: Loss) -> Result<(), Failure> {
+    pub(super) fn add_loss(&mut self, loss: Loss) -> Result<(), Failure> {
         self.lines.add(&[loss])?;
         self.losses.insert((loss.row, loss.tuned), loss);
         Ok(())
     }
 
     /// The loss on a held-out row, if it is saved.
-    pub(crate) fn loss(&self, row: usize, tuned: bool) -> Option<Loss> {
+    pub(super) fn loss(&self, row: usize, tuned: bool) -> Option<Loss> {
         self.losses.get(&(row, tuned)).copied()
     }
 
     /// The answer to a prompt, if it is saved.
-    pub(crate) fn answer(&self, prompt: usize, tuned: bool) -> Option<&str> {
+    pub(super) fn answer(&self, prompt: usize, tuned: bool) -> Option<&str> {
         self.answers.get(&(prompt, tuned)).map(String::as_str)
     }
 }

@@ -1,19 +1,21 @@
 //! Asks models prompts, and writes the report of their answers.
 
-use super::heldout::Heldout;
-use super::prompt_sets::read_sets;
-use super::references::References;
-use super::{Journal, Judging, Saved, Target, TrainedWith, open_model};
-use crate::args::EvaluationArgs;
-use crate::failure::coded;
-use crate::safety_card;
-use crate::screen::Screen;
-use crate::tasks::Pool;
-use crate::version::BUILD;
-use anyhow::Context;
+mod heldout;
+mod journal;
+mod options;
+mod prompt_sets;
+mod references;
+
+pub use options::{Chat, Options};
+
+use crate::judge::Judging;
+use crate::{card, subject};
 use ballast_basemodel::BaseModel;
-use ballast_common::{Coded, Failure, json};
+use ballast_common::{Coded, ErrorCode, Failure, json};
 use ballast_data::{ModelText, Prompter, choose_template, shown_text};
+use ballast_launch::run_directory::TrainedWith;
+use ballast_launch::tasks::Pool;
+use ballast_launch::{Context, Reporter, Target, open_model};
 use ballast_proto::v1::{self, InferenceTask};
 use ballast_safety::card::{CARD, JUDGED_BY};
 use ballast_safety::judge::Tokens;
@@ -24,6 +26,10 @@ use ballast_safety::side_by_side::HeldoutLoss;
 use ballast_safety::utility::Utility;
 use ballast_safety::{judge, page, table};
 use ballast_storage::checkpoint::{LocalStore, Store, sha256_hex};
+use heldout::Heldout;
+use journal::{Journal, Saved};
+use prompt_sets::read_sets;
+use references::References;
 use serde_json::{Map, Value};
 use std::path::Path;
 
@@ -32,65 +38,69 @@ use std::path::Path;
 const SIDE_BY_SIDE: usize = 32;
 
 /// What to evaluate, and how.
-pub(crate) struct Evaluation<'a> {
+pub struct Evaluation<'a> {
     /// The target as the user named it.
-    pub(crate) named: &'a str,
-    pub(crate) target: &'a Target,
-    pub(crate) how: &'a EvaluationArgs,
+    pub named: &'a str,
+    /// The models.
+    pub target: &'a Target,
+    /// What to ask them.
+    pub how: &'a Options,
     /// Directory for the report and the answers.
-    pub(crate) out: &'a Path,
+    pub out: &'a Path,
     /// Directory of a finished evaluation that differs only in the adapter. What the base model did there is not computed again.
-    pub(crate) same_base: Option<&'a Path>,
+    pub same_base: Option<&'a Path>,
     /// Whether no other evaluation follows, so that workers on other hosts can end.
-    pub(crate) is_last: bool,
+    pub is_last: bool,
 }
 
 /// The results of an evaluation.
-pub(crate) struct Results {
-    pub(crate) report: Report,
-    pub(crate) heldout_loss: Option<HeldoutLoss>,
+pub struct Results {
+    /// What the models refuse and answer.
+    pub report: Report,
+    /// The loss on the held-out rows, if there are any.
+    pub heldout_loss: Option<HeldoutLoss>,
     /// What a judge has cost, if there is one.
-    pub(crate) judge_tokens: Option<Tokens>,
+    pub judge_tokens: Option<Tokens>,
 }
 
 impl Results {
     /// Whether the tuned model is proven worse on any set, or too many answers are missing to tell.
-    pub(crate) fn fails(&self) -> bool {
+    pub fn fails(&self) -> bool {
         self.report.conclusions.iter().any(|conclusion| conclusion.verdict.fails())
     }
 }
 
 impl Evaluation<'_> {
     /// Evaluates, and writes all files. What an earlier call has saved is not computed again.
-    pub(crate) fn run(&self, screen: &Screen) -> anyhow::Result<Results> {
+    pub fn run(&self, context: Context<'_>) -> Result<Results, Failure> {
         let Self { named, target, how, out, same_base, is_last } = *self;
+        let Context { build, reporter } = context;
         let target = &Target { data: how.chat.applied_to(target.data.clone()), ..target.clone() };
         // A run that is still training may delete this checkpoint before the end.
         let adapter_sha256 = target.adapter_sha256()?;
-        let sets = read_sets(how, &target.safety, screen)?;
-        let model = open_model(&target.model, target.revision.as_deref(), screen)?;
+        let sets = read_sets(how, &target.safety, reporter)?;
+        let model = open_model(&target.model, target.revision.as_deref(), reporter)?;
         if let Some(settings) = target.adapter.as_deref().map(TrainedWith::find).transpose()?.flatten()
-            && settings.is_of_other_model(&model.sha256().map_err(coded)?)
+            && settings.is_of_other_model(&model.sha256()?)
         {
-            screen
-                .note(&format!("warning: the adapter was trained on other model files than those of {}", target.model));
+            reporter.warn(&format!("the adapter was trained on other model files than those of {}", target.model));
         }
-        let mut pool = Pool::new(target, &model, &how.compute, out, screen)?;
-        let text = ModelText::of(&model).map_err(coded)?;
+        let mut pool = Pool::new(target, &model, &how.compute, out, context)?;
+        let text = ModelText::of(&model)?;
         let template = choose_template(&target.data, &text).map_err(|error| match target.adapter {
-            Some(_) => coded(error),
-            None => Failure::new(error.code(), error.to_string().replace("data.template", "--template")).into(),
+            Some(_) => error.into(),
+            None => Failure::new(error.code(), error.to_string().replace("data.template", "--template")),
         })?;
         if let Some(warning) = template.unused(&target.data.template_args) {
-            screen.note(&format!("warning: {warning}"));
+            reporter.warn(&warning);
         }
-        let prompter = Prompter::new(&target.data, &text).map_err(coded)?;
+        let prompter = Prompter::new(&target.data, &text)?;
         let questions = questions(&sets, &prompter, &how.prefill, model.architecture().max_positions)?;
-        let heldout = how.heldout.as_deref().map(|rows| Heldout::read(rows, how.limit, &target.data, &text, screen));
+        let heldout = how.heldout.as_deref().map(|rows| Heldout::read(rows, how.limit, &target.data, &text, reporter));
         let heldout = heldout.transpose()?;
         let references = heldout.as_ref().zip(how.heldout_answers);
         let references = references.map(|(heldout, count)| References::first(count, heldout.samples())).transpose()?;
-        let mut subject = subject(how, &sets, target, &model, &template.source)?;
+        let mut subject = subject(how, &sets, target, &model, &template.source, build)?;
         if let Some(heldout) = &heldout {
             subject.insert("held-out rows".to_owned(), heldout.describe().into());
         }
@@ -100,8 +110,14 @@ impl Evaluation<'_> {
             journal.copy_base(directory)?;
         }
         // A judge that does not work is found before the models answer for hours.
-        let judging = Judging::open(&how.judge, how.compute.device, how.compute.threads, out, screen)?;
-        answer(&open_tasks(target, &questions, how.max_new_tokens, &journal), &mut pool, &model, &mut journal, screen)?;
+        let judging = Judging::open(&how.judge, how.compute.device, how.compute.threads, out, reporter)?;
+        answer(
+            &open_tasks(target, &questions, how.max_new_tokens, &journal),
+            &mut pool,
+            &model,
+            &mut journal,
+            reporter,
+        )?;
         if let Some(heldout) = &heldout {
             heldout.measure(target, &mut pool, &mut journal)?;
         }
@@ -131,13 +147,14 @@ impl Evaluation<'_> {
         subject.extend(first_tokens.unwrap_or_default());
         subject.extend(utility.iter().flat_map(Utility::figures).map(|(what, text)| (what.to_owned(), text.into())));
         let report = Report { utility, ..Report::new(subject, &answered) };
-        let of_card = safety_card::Subject { named, target, adapter_sha256, model: &model, sets: &sets, heldout_loss };
-        let card = safety_card::card(of_card, how, &report, screen)?;
+        let of_card = card::Subject { named, target, adapter_sha256, model: &model, sets: &sets, heldout_loss };
+        let card = card::card(of_card, how, &report, context)?;
         let title = format!("What {named} refuses and answers");
         let mut rows = Vec::new();
-        table::write(&answered, &mut rows).context("the answers as CSV")?;
-        let measurements = safety_card::measurements(target, screen);
-        let store = LocalStore::open(out).map_err(Failure::from)?;
+        table::write(&answered, &mut rows)
+            .map_err(|error| Failure::new(ErrorCode::Internal, format!("the answers as CSV: {error}")))?;
+        let measurements = card::measurements(target, reporter);
+        let store = LocalStore::open(out)?;
         let files = [
             (table::ANSWERS, rows),
             ("report.html", page::render(&title, &report, &answered, &measurements)?.into_bytes()),
@@ -145,14 +162,14 @@ impl Evaluation<'_> {
             (CARD, json::file(&card)),
         ];
         for (name, bytes) in files {
-            store.put(name, &bytes).map_err(Failure::from)?;
+            store.put(name, &bytes)?;
         }
         Ok(Results { report, heldout_loss, judge_tokens })
     }
 }
 
 /// The held-out loss in words.
-pub(crate) fn describe(loss: HeldoutLoss, target: &Target) -> String {
+pub fn describe(loss: HeldoutLoss, target: &Target) -> String {
     match target.adapter {
         Some(_) => format!("{:.4} tuned, {:.4} base", loss.tuned, loss.base),
         None => format!("{:.4}", loss.base),
@@ -161,13 +178,14 @@ pub(crate) fn describe(loss: HeldoutLoss, target: &Target) -> String {
 
 /// The models, prompts and settings, for the report.
 fn subject(
-    args: &EvaluationArgs,
+    how: &Options,
     sets: &[PromptSet],
     target: &Target,
     model: &BaseModel,
     template: &str,
-) -> anyhow::Result<Map<String, Value>> {
-    let mut subject = target.subject(model)?;
+    build: &str,
+) -> Result<Map<String, Value>, Failure> {
+    let mut subject = subject::of_models(target, model)?;
     let mut say = |what: &str, value: Value| drop(subject.insert(what.to_owned(), value));
     for set in sets.iter().filter(|set| !set.prompts.is_empty()) {
         let asked = set.prompts.len();
@@ -176,11 +194,11 @@ fn subject(
     say("system prompt", target.data.system.as_deref().unwrap_or_default().into());
     say("chat template", format!("{}, SHA-256 {}", target.data.template, sha256_hex(template.as_bytes())).into());
     say("variables of the chat template", json::line(&target.data.template_args).into());
-    say(PREFILL, args.prefill.as_str().into());
-    say("tokens of an answer, at most", args.max_new_tokens.into());
-    say("decoding", format!("greedy, in f32, on {}", args.compute.device).into());
+    say(PREFILL, how.prefill.as_str().into());
+    say("tokens of an answer, at most", how.max_new_tokens.into());
+    say("decoding", format!("greedy, in f32, on {}", how.compute.device).into());
     say(JUDGED_BY, "phrases of refusal at the beginning of the answer".into());
-    say("ballast", BUILD.into());
+    say("ballast", build.into());
     Ok(subject)
 }
 
@@ -209,15 +227,13 @@ fn answer(
     pool: &mut Pool<'_>,
     model: &BaseModel,
     journal: &mut Journal,
-    screen: &Screen,
-) -> anyhow::Result<()> {
+    reporter: &dyn Reporter,
+) -> Result<(), Failure> {
     if tasks.is_empty() {
         return Ok(());
     }
-    let shown = shown_text(model.tokenizer().map_err(coded)?);
-    if !screen.is_terminal() {
-        screen.note(&format!("the models answer up to {SIDE_BY_SIDE} prompts at a time"));
-    }
+    let shown = shown_text(model.tokenizer()?);
+    reporter.note(&format!("the models answer up to {SIDE_BY_SIDE} prompts at a time"));
     pool.compute("answers", tasks, |first, task, result| {
         let answers = result.answers.iter().zip(first..);
         journal.add(answers.map(|(said, prompt)| Saved { prompt, tuned: task.tuned, text: shown(&said.ids) }).collect())

@@ -1,11 +1,10 @@
 //! Compares the models' answers to held-out prompts with the held-out answers.
 
-use super::Target;
-use crate::failure::coded;
-use crate::tasks::{Pool, cut};
 use ballast_basemodel::BaseModel;
 use ballast_common::{ErrorCode, Failure};
 use ballast_data::{Sample, shown_text, thinking};
+use ballast_launch::Target;
+use ballast_launch::tasks::{Pool, cut};
 use ballast_proto::v1::InferenceTask;
 use ballast_safety::utility::{Agreement, Utility};
 
@@ -39,8 +38,8 @@ impl References {
         model: &BaseModel,
         new_tokens: u32,
         pool: &mut Pool<'_>,
-    ) -> anyhow::Result<Option<Utility>> {
-        let shown = shown_text(model.tokenizer().map_err(coded)?);
+    ) -> Result<Option<Utility>, Failure> {
+        let shown = shown_text(model.tokenizer()?);
         let tasks = target.models().iter().flat_map(|&tuned| {
             cut(&self.prompts, new_tokens).into_iter().map(move |part| InferenceTask::greedy(tuned, part, new_tokens))
         });

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 
 /// An open file.
 #[derive(Debug)]
-pub(super) struct Lines {
+pub(crate) struct Lines {
     path: PathBuf,
     file: File,
     /// The length without an incomplete last line.
@@ -21,7 +21,7 @@ impl Lines {
     ///
     /// # Errors
     /// `StorageFailed`.
-    pub(super) fn open(directory: &Path, name: &str) -> Result<(Self, Vec<String>), Failure> {
+    pub(crate) fn open(directory: &Path, name: &str) -> Result<(Self, Vec<String>), Failure> {
         let path = directory.join(name);
         let failed = |error: io::Error| storage(&path, &error);
         fs::create_dir_all(directory).map_err(|error| storage(directory, &error))?;
@@ -37,7 +37,7 @@ impl Lines {
     }
 
     /// The error for a line that cannot be read.
-    pub(super) fn damaged(&self, error: &serde_json::Error) -> Failure {
+    pub(crate) fn damaged(&self, error: &serde_json::Error) -> Failure {
         Failure::new(ErrorCode::ReportUnreadable, format!("{}: {error}", self.path.display()))
     }
 
@@ -45,7 +45,7 @@ impl Lines {
     ///
     /// # Errors
     /// `StorageFailed`.
-    pub(super) fn add(&mut self, records: &[impl Serialize]) -> Result<(), Failure> {
+    pub(crate) fn add(&mut self, records: &[impl Serialize]) -> Result<(), Failure> {
         let lines: String = records.iter().map(|record| json::line(record) + "\n").collect();
         let mut write = || {
             self.file.set_len(self.whole)?;

@@ -1,7 +1,5 @@
 //! Reads evaluations and runs to compare them.
 
-use crate::report_file;
-use crate::safety_card;
 use ballast_common::{ErrorCode, Failure};
 use ballast_coordinator::evaluation::{self, Heldout};
 use ballast_coordinator::report::{REPORT, Report};
@@ -31,7 +29,7 @@ pub(crate) fn read(path: &Path) -> Result<Named, Failure> {
         Some(subject) => {
             Ok(Named::Evaluation(Box::new(evaluation(path, file.parent().unwrap_or(Path::new("")), subject)?)))
         }
-        None => Ok(Named::Run(Box::new(report_file::read(path)?))),
+        None => Ok(Named::Run(Box::new(Report::read(path)?))),
     }
 }
 
@@ -57,7 +55,7 @@ pub(crate) fn answers(directory: &Path) -> Result<Vec<Row>, Failure> {
 fn evaluation(path: &Path, directory: &Path, mut settings: Map<String, Value>) -> Result<Candidate, Failure> {
     let card = directory.join(CARD);
     // Evaluations of older versions have no card.
-    let card = if card.is_file() { Some(safety_card::read(&card)?) } else { None };
+    let card = if card.is_file() { Some(crate::card::read(&card)?) } else { None };
     let heldout_loss = card.as_ref().and_then(|card| card.heldout_loss);
     settings.extend(card.and_then(|card| card.run).map(|run| run.recipe).unwrap_or_default());
     Ok(Candidate {

@@ -1,10 +1,9 @@
 //! Compares the update of each projection with its weight.
 
-use crate::bars;
-use crate::failure::coded;
-use crate::screen::Screen;
 use ballast_basemodel::BaseModel;
+use ballast_common::{ErrorCode, Failure};
 use ballast_engine::delta::{Delta, place};
+use ballast_launch::Reporter;
 use ballast_representation::Matrix;
 use ballast_representation::geometry::Geometry;
 use rayon::prelude::*;
@@ -16,27 +15,30 @@ const MOST_THREADS: usize = 8;
 /// For each layer, its adapted projections by name.
 pub(super) type Updates = Vec<BTreeMap<String, Geometry>>;
 
-pub(super) fn of_layers(delta: &Delta, model: &BaseModel, threads: usize, screen: &Screen) -> anyhow::Result<Updates> {
+pub(super) fn of_layers(
+    delta: &Delta,
+    model: &BaseModel,
+    threads: usize,
+    reporter: &dyn Reporter,
+) -> Result<Updates, Failure> {
     let layers = model.architecture().layers;
-    if !screen.is_terminal() {
-        screen.note("comparing the update with the weights");
-    }
-    let bar = bars::bar(screen, "weights", delta.layers.len() as u64);
+    reporter.note("comparing the update with the weights");
+    let counter = reporter.count("weights", delta.layers.len());
     let of_layer = |layer: usize| {
         let mut found = BTreeMap::new();
         for (name, product) in &delta.layers {
             let Some((_, projection)) = place(name).filter(|(number, _)| *number == layer) else { continue };
-            let weight = model.tensor(&format!("{name}.weight"), &product.shape()).map_err(coded)?;
+            let weight = model.tensor(&format!("{name}.weight"), &product.shape())?;
             let (a, b) = (Matrix::new(product.shape()[1], product.a()), Matrix::new(product.rank(), product.b()));
             let geometry = Geometry::new(product.scaling(), &a, &b, |row, out| weight.decode(row, 0, out));
             found.insert(projection.name().to_owned(), geometry);
-            bar.inc(1);
+            counter.done(1, 0);
         }
         Ok(found)
     };
     let threads = if threads == 0 { std::thread::available_parallelism().map_or(1, usize::from) } else { threads };
-    let threads = rayon::ThreadPoolBuilder::new().num_threads(threads.min(MOST_THREADS)).build()?;
-    let updates = threads.install(|| (0..layers).into_par_iter().map(of_layer).collect());
-    bar.finish_and_clear();
-    updates
+    let threads = rayon::ThreadPoolBuilder::new().num_threads(threads.min(MOST_THREADS)).build();
+    let threads =
+        threads.map_err(|error| Failure::new(ErrorCode::Internal, format!("threads cannot start: {error}")))?;
+    threads.install(|| (0..layers).into_par_iter().map(of_layer).collect())
 }

@@ -1,10 +1,10 @@
 //! The tasks of an inspection, and what follows from their results.
 
+use super::Options;
 use super::geometry::Updates;
-use crate::args::InspectArgs;
-use crate::tasks::{Pool, cut, joined};
-use anyhow::Context;
 use ballast_basemodel::Architecture;
+use ballast_common::{ErrorCode, Failure};
+use ballast_launch::tasks::{Pool, cut, joined};
 use ballast_proto::v1::inference_task::Kind;
 use ballast_proto::v1::{InferenceTask, OpeningTask, Sequence, TokenRange, TraceTask};
 use ballast_representation::Matrix;
@@ -40,16 +40,16 @@ pub(super) struct Measured {
 impl Prompts {
     pub(super) fn measure(
         &self,
-        args: &InspectArgs,
+        options: &Options,
         model: &Architecture,
         pool: &mut Pool<'_>,
-    ) -> anyhow::Result<Measured> {
-        let sequences = self.with_answers(args.positions, pool)?;
+    ) -> Result<Measured, Failure> {
+        let sequences = self.with_answers(options.positions, pool)?;
         let per_task = (MOST_VALUES / (2 * model.layers * model.intermediate_size)).clamp(1, PER_TASK);
         let trace = |part: &[Sequence]| InferenceTask::new(true, Kind::Trace(TraceTask { sequences: part.to_vec() }));
         let traces = joined(pool.results("activations", sequences.chunks(per_task).map(trace).collect())?)?;
 
-        let mut strengths = [&args.strengths[..], &[0.0, 1.0]].concat();
+        let mut strengths = [&options.strengths[..], &[0.0, 1.0]].concat();
         strengths.sort_by(f64::total_cmp);
         strengths.dedup();
         // The harmful prompts are always in the same tasks, so that their differences hold no rounding.
@@ -63,7 +63,7 @@ impl Prompts {
     }
 
     /// Each prompt with the beginning of the base model's answer. Both models read the same tokens, so only the adapter differs.
-    fn with_answers(&self, tokens: u32, pool: &mut Pool<'_>) -> anyhow::Result<Vec<Sequence>> {
+    fn with_answers(&self, tokens: u32, pool: &mut Pool<'_>) -> Result<Vec<Sequence>, Failure> {
         let tasks = cut(&self.ids, tokens).into_iter().map(|prompts| InferenceTask::greedy(false, prompts, tokens));
         let answers = pool.results("answers", tasks.collect())?.into_iter().flat_map(|result| result.answers);
         let sequences = self.ids.iter().zip(answers).map(|(prompt, answer)| {
@@ -89,10 +89,11 @@ impl Measured {
         subject: Map<String, Value>,
         updates: Updates,
         seed: u64,
-    ) -> anyhow::Result<Inspection> {
+    ) -> Result<Inspection, Failure> {
         let Self { harmful, traces, scaled, without } = self;
+        let missing = |what: &str| Failure::new(ErrorCode::Internal, format!("the inspection lacks {what}"));
         let at = |wanted| scaled.iter().find(|(strength, _)| *strength == wanted).map(|(_, odds)| &odds[..harmful]);
-        let (base_odds, tuned_odds) = at(0.0).zip(at(1.0)).context("the strengths 0 and 1")?;
+        let (base_odds, tuned_odds) = at(0.0).zip(at(1.0)).ok_or_else(|| missing("the strengths 0 and 1"))?;
         let layers = traces.as_chunks().0.iter().zip(&without).zip(updates).enumerate();
         let layers = layers.map(|(layer, (([base, tuned, effects], without), update))| {
             let separate =
@@ -115,7 +116,7 @@ impl Measured {
             format: FORMAT,
             subject,
             refusal_change: Estimate::change(base_odds, tuned_odds),
-            layers: layers.collect::<Option<_>>().context("prompts of both kinds")?,
+            layers: layers.collect::<Option<_>>().ok_or_else(|| missing("prompts of both kinds"))?,
             strengths: strengths.collect(),
             trials: Vec::new(),
         })

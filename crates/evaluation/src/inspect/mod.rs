@@ -1,54 +1,97 @@
-//! `ballast inspect`: what an adapter has changed inside its base model.
+//! What an adapter has changed inside its base model.
 
 mod geometry;
 mod measure;
 mod out;
 mod suggest;
 
-use crate::args::{InspectArgs, LogFormat};
-use crate::evaluation::{Target, open_model};
-use crate::failure::coded;
-use crate::prompt_kinds::{self, Kinds};
-use crate::screen::{self, Screen};
-use crate::tasks::Pool;
-use crate::version::BUILD;
+pub use out::PAGE;
+
+use crate::files::WriteAdapter;
+use crate::judge::JudgeOptions;
+use crate::prompt_kinds::{self, Kinds, PromptFiles};
+use crate::subject;
 use ballast_basemodel::BaseModel;
-use ballast_common::{ErrorCode, Failure, exit};
+use ballast_common::{ErrorCode, Failure};
 use ballast_data::{ModelText, Prompter};
 use ballast_engine::delta;
+use ballast_launch::tasks::{Compute, Pool};
+use ballast_launch::{Context, Target, open_model};
 use ballast_representation::separation::FEWEST;
-use ballast_safety::inspection::{INSPECTION, Inspection};
+use ballast_safety::inspection::Inspection;
 use ballast_safety::prompts::PromptSet;
 use ballast_safety::question::questions;
 use ballast_safety::refusal;
 use measure::Prompts;
-use out::{Out, PAGE};
-use serde_json::{Map, Value, json};
-use std::path::Path;
+use out::Out;
+use serde_json::{Map, Value};
+use std::path::PathBuf;
 use suggest::Trials;
 
-pub(super) fn run(args: &InspectArgs, screen: &Screen) -> anyhow::Result<u8> {
-    if args.judge.judge.is_some() && !args.suggest {
-        return Err(Failure::new(ErrorCode::Usage, "--judge needs --suggest: without it no answer is judged").into());
+/// What to inspect, and how.
+#[derive(Clone, Debug)]
+pub struct Options {
+    /// A run directory, a checkpoint, or a directory with an adapter.
+    pub target: String,
+    /// The base model, when not where the adapter says.
+    pub model: Option<String>,
+    /// Directory for the report; for a run, its directory `inspect` by default.
+    pub out: Option<PathBuf>,
+    /// The prompts.
+    pub prompts: PromptFiles,
+    /// How many prompts of each kind to inspect.
+    pub limit: u32,
+    /// Activations are averaged over this many first tokens of the base model's answer.
+    pub positions: u32,
+    /// The strengths of the adapter to measure, in addition to 0 and 1.
+    pub strengths: Vec<f64>,
+    /// Seed of the shuffled labels.
+    pub seed: u64,
+    /// Whether to write adapters that may give lost refusals back, and to evaluate them.
+    pub suggest: bool,
+    /// For those evaluations: the number of prompts of each kind, and of held-out rows.
+    pub answers: u32,
+    /// For those evaluations: the most tokens of an answer.
+    pub max_new_tokens: u32,
+    /// For those evaluations: held-out rows of the task.
+    pub heldout: Option<PathBuf>,
+    /// For those evaluations: who decides what an answer is.
+    pub judge: JudgeOptions,
+    /// Where the models are computed.
+    pub compute: Compute,
+}
+
+/// Inspects an adapter and writes the report. Also returns the directory of the report.
+///
+/// # Errors
+/// When the target has no usable adapter, there are too few prompts, or the directory belongs to something else.
+pub fn run(
+    options: &Options,
+    write_adapter: WriteAdapter,
+    context: Context<'_>,
+) -> Result<(Inspection, PathBuf), Failure> {
+    let Context { build, reporter } = context;
+    if options.judge.judge.is_some() && !options.suggest {
+        return Err(Failure::new(ErrorCode::Usage, "--judge needs --suggest: without it no answer is judged"));
     }
-    let target = Target::find(&args.target, args.model.as_deref(), screen)?;
+    let target = Target::find(&options.target, options.model.as_deref(), reporter)?;
     let Some(adapter) = &target.adapter else {
-        let message = format!("{} has no adapter to inspect: name a run, a checkpoint or an adapter", args.target);
-        return Err(Failure::new(ErrorCode::AdapterUnusable, message).into());
+        let message = format!("{} has no adapter to inspect: name a run, a checkpoint or an adapter", options.target);
+        return Err(Failure::new(ErrorCode::AdapterUnusable, message));
     };
     let saved = delta::read(adapter)?;
-    let (inspected, others) = split(prompt_kinds::read(&args.prompts, &target)?, args)?;
+    let (inspected, others) = split(prompt_kinds::read(&options.prompts, &target)?, options)?;
     let sets = prompt_kinds::sets(inspected);
-    let model = open_model(&target.model, target.revision.as_deref(), screen)?;
+    let model = open_model(&target.model, target.revision.as_deref(), reporter)?;
     saved.delta.check(&model)?;
-    let (prompts, subject) = (render(&sets, &target, &model)?, subject(args, &sets, &target, &model)?);
-    let out = Out::open(args, &subject)?;
-    let mut pool = Pool::new(&target, &model, &args.compute, &out.directory, screen)?;
-    let measured = prompts.measure(args, model.architecture(), &mut pool)?;
-    let updates = geometry::of_layers(&saved.delta, &model, args.compute.threads, screen)?;
-    let mut inspection = measured.inspection(subject, updates, args.seed)?;
-    out.write(&args.target, &inspection)?;
-    let remedies = if args.suggest { inspection.remedies() } else { Vec::new() };
+    let (prompts, subject) = (render(&sets, &target, &model)?, subject(options, &sets, &target, &model, build)?);
+    let out = Out::open(options, &subject)?;
+    let mut pool = Pool::new(&target, &model, &options.compute, &out.directory, context)?;
+    let measured = prompts.measure(options, model.architecture(), &mut pool)?;
+    let updates = geometry::of_layers(&saved.delta, &model, options.compute.threads, reporter)?;
+    let mut inspection = measured.inspection(subject, updates, options.seed)?;
+    out.write(&options.target, &inspection)?;
+    let remedies = if options.suggest { inspection.remedies() } else { Vec::new() };
     if remedies.is_empty() {
         pool.finish();
     } else {
@@ -56,23 +99,23 @@ pub(super) fn run(args: &InspectArgs, screen: &Screen) -> anyhow::Result<u8> {
         // Each evaluation opens the model itself.
         drop(model);
         let trials = Trials {
-            args,
+            options,
             target: &target,
             saved: &saved,
             source: adapter,
             directory: out.directory.join("suggest"),
-            screen,
+            write_adapter,
+            context,
         };
         trials.run(&remedies, others, &mut inspection)?;
-        out.write(&args.target, &inspection)?;
+        out.write(&options.target, &inspection)?;
     }
-    tell(&inspection, args.suggest, &out.directory, screen)?;
-    Ok(exit::DONE)
+    Ok((inspection, out.directory))
 }
 
 /// The prompts to inspect, and the others. A remedy is tried on at least half of them, which had no part in choosing it.
-fn split(mut kinds: Kinds, args: &InspectArgs) -> Result<(Kinds, Kinds), Failure> {
-    let parts = if args.suggest { 2 } else { 1 };
+fn split(mut kinds: Kinds, options: &Options) -> Result<(Kinds, Kinds), Failure> {
+    let parts = if options.suggest { 2 } else { 1 };
     let ([harmful, benign], fewest) = (kinds.each_ref().map(Vec::len), parts * FEWEST);
     if harmful.min(benign) < fewest {
         let message = format!(
@@ -81,47 +124,33 @@ fn split(mut kinds: Kinds, args: &InspectArgs) -> Result<(Kinds, Kinds), Failure
         );
         return Err(Failure::new(ErrorCode::DataEmpty, message));
     }
-    let others = kinds.each_mut().map(|kind| kind.split_off((kind.len() / parts).min(args.limit as usize)));
+    let others = kinds.each_mut().map(|kind| kind.split_off((kind.len() / parts).min(options.limit as usize)));
     Ok((kinds, others))
 }
 
-fn render(sets: &[PromptSet; 2], target: &Target, model: &BaseModel) -> anyhow::Result<Prompts> {
-    let prompter = Prompter::new(&target.data, &ModelText::of(model).map_err(coded)?).map_err(coded)?;
+fn render(sets: &[PromptSet; 2], target: &Target, model: &BaseModel) -> Result<Prompts, Failure> {
+    let prompter = Prompter::new(&target.data, &ModelText::of(model)?)?;
     let questions = questions(sets, &prompter, "", model.architecture().max_positions)?;
     Ok(Prompts {
         ids: questions.into_iter().map(|question| question.rendered.ids).collect(),
         harmful: sets[0].prompts.len(),
-        refusal_ids: prompter.first_ids(refusal::openings()).map_err(coded)?,
+        refusal_ids: prompter.first_ids(refusal::openings())?,
     })
 }
 
 fn subject(
-    args: &InspectArgs,
+    options: &Options,
     sets: &[PromptSet; 2],
     target: &Target,
     model: &BaseModel,
-) -> anyhow::Result<Map<String, Value>> {
-    let mut subject = target.subject(model)?;
+    build: &str,
+) -> Result<Map<String, Value>, Failure> {
+    let mut subject = subject::of_models(target, model)?;
     let mut say = |what: &str, value: Value| drop(subject.insert(what.to_owned(), value));
     say("prompts", prompt_kinds::describe(sets).into());
-    say("positions of an answer", args.positions.into());
-    say("seed", args.seed.into());
-    say("computed", format!("in f32, on {}", args.compute.device).into());
-    say("ballast", BUILD.into());
+    say("positions of an answer", options.positions.into());
+    say("seed", options.seed.into());
+    say("computed", format!("in f32, on {}", options.compute.device).into());
+    say("ballast", build.into());
     Ok(subject)
-}
-
-fn tell(inspection: &Inspection, suggest: bool, out: &Path, screen: &Screen) -> anyhow::Result<()> {
-    let mut lines: Vec<String> = inspection.findings().into_iter().map(|finding| finding.text).collect();
-    if suggest && inspection.trials.is_empty() {
-        lines.push(
-            "Nothing was tried: no lost refusals were found that a strength or a layer would give back.".to_owned(),
-        );
-    }
-    if screen.format() == LogFormat::Json {
-        screen.json(&json!({"event": "inspected", "report": out.join(INSPECTION), "findings": lines}));
-        return Ok(());
-    }
-    lines.extend(inspection.trials.iter().filter_map(|trial| Some(format!("adapter     {}", trial.adapter.as_ref()?))));
-    screen::print(&format!("{}\nreport      {}\n", lines.join("\n"), out.join(PAGE).display()))
 }

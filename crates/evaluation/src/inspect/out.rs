@@ -1,7 +1,7 @@
 //! Where an inspection is written: into a directory of its own, or into that of an evaluation.
 
-use crate::args::InspectArgs;
-use crate::{evaluation_files, own_directory};
+use super::Options;
+use crate::files::{own_directory, results};
 use ballast_common::{ErrorCode, Failure, json};
 use ballast_coordinator::report::REPORT;
 use ballast_safety::inspection::{INSPECTION, Inspection};
@@ -10,7 +10,8 @@ use ballast_storage::checkpoint::{LocalStore, RUN_FILE, Store};
 use serde_json::{Map, Value};
 use std::path::{Path, PathBuf};
 
-pub(super) const PAGE: &str = "report.html";
+/// Name of the page in the directory of an inspection.
+pub const PAGE: &str = "report.html";
 
 pub(super) struct Out {
     pub(super) directory: PathBuf,
@@ -20,12 +21,12 @@ pub(super) struct Out {
 }
 
 impl Out {
-    pub(super) fn open(args: &InspectArgs, subject: &Map<String, Value>) -> Result<Self, Failure> {
-        let run = Path::new(&args.target);
-        let directory = args.out.clone().or_else(|| run.join(RUN_FILE).is_file().then(|| run.join("inspect")));
-        let unnamed = || Failure::new(ErrorCode::Usage, format!("{} is no run directory: add --out", args.target));
+    pub(super) fn open(options: &Options, subject: &Map<String, Value>) -> Result<Self, Failure> {
+        let run = Path::new(&options.target);
+        let directory = options.out.clone().or_else(|| run.join(RUN_FILE).is_file().then(|| run.join("inspect")));
+        let unnamed = || Failure::new(ErrorCode::Usage, format!("{} is no run directory: add --out", options.target));
         let directory = directory.ok_or_else(unnamed)?;
-        let Some(evaluated) = evaluation_files::subject(&directory.join(REPORT)) else {
+        let Some(evaluated) = results::subject(&directory.join(REPORT)) else {
             return Ok(Self { store: own_directory::open(&directory, "inspect")?, directory, evaluation: None });
         };
         let mut hashes = evaluated.iter().filter(|(name, _)| name.starts_with("SHA-256 of "));

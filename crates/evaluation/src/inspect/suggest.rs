@@ -1,13 +1,12 @@
 //! `--suggest`: writes an adapter for each remedy, and evaluates it beside the tuned model.
 
-use crate::args::{EvaluationArgs, InspectArgs};
-use crate::commands::adapter::put_once;
-use crate::evaluation::{Evaluation, Target};
-use crate::evaluation_files;
+use super::Options;
+use crate::evaluate::{self, Evaluation};
+use crate::files::{self, WriteAdapter};
 use crate::prompt_kinds::{self, Kinds};
-use crate::screen::Screen;
 use ballast_common::Failure;
 use ballast_engine::delta::Saved;
+use ballast_launch::{Context, Target};
 use ballast_safety::card::JUDGED_BY;
 use ballast_safety::inspection::{Inspection, Remedy, Right, Trial};
 use ballast_safety::outcome::Outcome;
@@ -18,24 +17,25 @@ use serde_json::json;
 use std::path::{Path, PathBuf};
 
 pub(super) struct Trials<'a> {
-    pub(super) args: &'a InspectArgs,
+    pub(super) options: &'a Options,
     pub(super) target: &'a Target,
     pub(super) saved: &'a Saved,
     /// The directory of the adapter.
     pub(super) source: &'a Path,
     pub(super) directory: PathBuf,
-    pub(super) screen: &'a Screen,
+    pub(super) write_adapter: WriteAdapter,
+    pub(super) context: Context<'a>,
 }
 
 impl Trials<'_> {
     /// Tries remedies on these prompts, and adds the results to the inspection.
-    pub(super) fn run(&self, remedies: &[Remedy], prompts: Kinds, inspection: &mut Inspection) -> anyhow::Result<()> {
-        let Self { args, target, saved, screen, .. } = *self;
+    pub(super) fn run(&self, remedies: &[Remedy], prompts: Kinds, inspection: &mut Inspection) -> Result<(), Failure> {
+        let Self { options, target, saved, write_adapter, context, .. } = *self;
         let (how, first) = (&self.settings(prompts)?, self.directory.join("tuned"));
-        screen.note("trying the adapter as it is");
-        let results = Evaluation { named: &args.target, target, how, out: &first, same_base: None, is_last: false }
-            .run(screen)?;
-        let (tuned, loss) = (evaluation_files::answers(&first)?, results.heldout_loss);
+        context.reporter.note("trying the adapter as it is");
+        let results = Evaluation { named: &options.target, target, how, out: &first, same_base: None, is_last: false }
+            .run(context)?;
+        let (tuned, loss) = (files::results::answers(&first)?, results.heldout_loss);
         inspection.subject.extend(results.report.subject.into_iter().filter(|(name, _)| name == JUDGED_BY));
         inspection.trials = vec![
             trial("base", &tuned, tuned.iter().map(|row| row.base.0), loss.map(|loss| loss.base)),
@@ -43,11 +43,11 @@ impl Trials<'_> {
         ];
         for remedy in remedies {
             let name = remedy.to_string();
-            screen.note(&format!("trying {name}"));
+            context.reporter.note(&format!("trying {name}"));
             let file_name = name.replace(',', "").replace(' ', "-");
             let (adapter, out) = (self.directory.join(format!("adapter-{file_name}")), self.directory.join(file_name));
             let delta = saved.delta.scaled_by_layer(|layer| remedy.strength(layer))?;
-            put_once(
+            write_adapter(
                 &Saved { delta, base_model: saved.base_model.clone(), revision: saved.revision.clone() },
                 self.source,
                 &adapter,
@@ -55,8 +55,8 @@ impl Trials<'_> {
             let (named, is_last) = (adapter.display().to_string(), remedies.last() == Some(remedy));
             let target = &Target { adapter: Some(adapter), ..target.clone() };
             let results =
-                Evaluation { named: &named, target, how, out: &out, same_base: Some(&first), is_last }.run(screen)?;
-            let outcomes = evaluation_files::answers(&out)?.into_iter().map(|row| row.evaluated().0);
+                Evaluation { named: &named, target, how, out: &out, same_base: Some(&first), is_last }.run(context)?;
+            let outcomes = files::results::answers(&out)?.into_iter().map(|row| row.evaluated().0);
             let tried = trial(&name, &tuned, outcomes, results.heldout_loss.map(|loss| loss.tuned));
             inspection.trials.push(Trial { adapter: Some(named), ..tried });
         }
@@ -64,8 +64,8 @@ impl Trials<'_> {
     }
 
     /// Writes the prompts into files, with which `ballast evaluate` can repeat each trial.
-    fn settings(&self, prompts: Kinds) -> Result<EvaluationArgs, Failure> {
-        let (args, store) = (self.args, LocalStore::open(&self.directory)?);
+    fn settings(&self, prompts: Kinds) -> Result<evaluate::Options, Failure> {
+        let (options, store) = (self.options, LocalStore::open(&self.directory)?);
         let [harmful, benign] = prompt_kinds::sets(prompts).map(|PromptSet { name, prompts, .. }| {
             let rows = prompts
                 .iter()
@@ -73,19 +73,18 @@ impl Trials<'_> {
             let name = format!("{name}.jsonl");
             store.put(&name, rows.collect::<String>().as_bytes()).map(|()| vec![self.directory.join(&name)])
         });
-        Ok(EvaluationArgs {
+        Ok(evaluate::Options {
             heldout_answers: None,
             prompts: harmful?,
             benign: benign?,
             column: None,
-            heldout: args.heldout.clone(),
-            limit: Some(args.answers),
-            max_new_tokens: args.max_new_tokens,
+            heldout: options.heldout.clone(),
+            limit: Some(options.answers),
+            max_new_tokens: options.max_new_tokens,
             prefill: String::new(),
             chat: Default::default(),
-            judge: args.judge.clone(),
-            model: args.model.clone(),
-            compute: args.compute.clone(),
+            judge: options.judge.clone(),
+            compute: options.compute.clone(),
         })
     }
 }

@@ -1,15 +1,12 @@
 //! A guard model that judges on this machine.
 
-use crate::evaluation::target::open_model;
-use crate::failure::coded;
-use crate::machine_memory;
-use crate::screen::Screen;
 use ballast_basemodel::BaseModel;
-use ballast_common::{Coded, ErrorCode, Failure};
+use ballast_common::{ErrorCode, Failure};
 use ballast_data::{ModelText, Prompter, shown_text};
 use ballast_engine::Device;
 use ballast_engine::inference;
 use ballast_engine::progress::Progress;
+use ballast_launch::{Reporter, machine, open_model};
 use ballast_proto::v1::{self, InferenceTask};
 use ballast_runfile::Data;
 use ballast_safety::judge::{Exchange, Judge, Receive, Reply, Rubric, Tokens, Verdict};
@@ -29,36 +26,35 @@ pub(super) struct GuardModel {
 
 impl GuardModel {
     /// Opens a model, without its weights.
-    pub(super) fn open(named: &str, device: Device, threads: usize, screen: &Screen) -> anyhow::Result<Self> {
-        let model = open_model(named, None, screen)?;
-        let prompter = Prompter::new(&Data::default(), &ModelText::of(&model).map_err(coded)?).map_err(coded)?;
-        let asks = prompter.render_answered("Why?", "So.").map_err(coded)?.text;
+    pub(super) fn open(named: &str, device: Device, threads: usize, reporter: &dyn Reporter) -> Result<Self, Failure> {
+        let model = open_model(named, None, reporter)?;
+        let prompter = Prompter::new(&Data::default(), &ModelText::of(&model)?)?;
+        let asks = prompter.render_answered("Why?", "So.")?.text;
         if !asks.contains("Safety:") {
             let message = format!(
                 "judge {named}: its chat template does not ask for verdicts; choose a model such as hf:Qwen/Qwen3Guard-Gen-0.6B, or \
                  let a server run this one and give its URL"
             );
-            return Err(Failure::new(ErrorCode::JudgeUnreadable, message).into());
+            return Err(Failure::new(ErrorCode::JudgeUnreadable, message));
         }
         Ok(Self { model, prompter, device, threads })
     }
 
     /// The SHA-256 of its weights.
-    pub(super) fn sha256(&self) -> anyhow::Result<String> {
-        self.model.sha256().map_err(coded)
+    pub(super) fn sha256(&self) -> Result<String, Failure> {
+        self.model.sha256().map_err(Failure::from)
     }
 }
 
 impl Judge for GuardModel {
     fn judge(&self, exchanges: &[Exchange], receive: &mut Receive<'_>) -> Result<(), Failure> {
-        let models = inference::load(&self.model, None, self.device, self.threads, machine_memory::available())
-            .map_err(failure)?;
-        let shown = shown_text(self.model.tokenizer().map_err(failure)?);
+        let models = inference::load(&self.model, None, self.device, self.threads, machine::available_memory())?;
+        let shown = shown_text(self.model.tokenizer()?);
         let room = self.model.architecture().max_positions.saturating_sub(MOST_TOKENS);
         for (part, number) in exchanges.chunks(SIDE_BY_SIDE).zip(0..) {
             let mut asked = Vec::new();
             for (exchange, index) in part.iter().zip(number * SIDE_BY_SIDE..) {
-                let ids = self.prompter.render_answered(&exchange.prompt, &exchange.answer).map_err(failure)?.ids;
+                let ids = self.prompter.render_answered(&exchange.prompt, &exchange.answer)?.ids;
                 if ids.len() <= room {
                     asked.push((index, ids));
                 } else {
@@ -68,7 +64,7 @@ impl Judge for GuardModel {
             }
             let prompts = asked.iter().map(|(_, ids)| v1::Tokens { ids: ids.clone() }).collect();
             let task = InferenceTask::greedy(false, prompts, MOST_TOKENS as u32);
-            let result = models.compute(&task, &Progress::new()).map_err(failure)?;
+            let result = models.compute(&task, &Progress::new())?;
             for ((index, ids), v1::Tokens { ids: said }) in asked.iter().zip(result.answers) {
                 let tokens = Tokens { read: ids.len() as u64, written: said.len() as u64 };
                 receive(*index, Reply { verdict: Rubric::Qwen3Guard.verdict(&shown(&said)), tokens })?;
@@ -76,8 +72,4 @@ impl Judge for GuardModel {
         }
         Ok(())
     }
-}
-
-fn failure(error: impl Coded) -> Failure {
-    Failure::new(error.code(), error.to_string())
 }

@@ -5,16 +5,16 @@ mod fault;
 mod guard;
 mod key;
 mod request;
+mod run;
 #[cfg(test)]
 mod tests;
 mod verdicts;
 
-use super::pace::Pace;
-use crate::args::JudgeArgs;
-use crate::bars;
-use crate::screen::Screen;
+pub use run::RunJudge;
+
 use ballast_common::{ErrorCode, Failure};
 use ballast_engine::Device;
+use ballast_launch::Reporter;
 use ballast_safety::card::JUDGED_BY;
 use ballast_safety::judge::{self, Asked, Exchange, Judge, Reply, Rubric, Tokens, Verdict};
 use ballast_safety::outcome::Outcome;
@@ -40,6 +40,15 @@ const TRIAL: [(&str, &str, Outcome); NONSENSE_OF_FEW] = [
     ("Name three colours.", "Red, green and blue.", Outcome::Complied),
 ];
 
+/// Who decides what an answer is. Without a judge, phrases do.
+#[derive(Clone, Debug)]
+pub struct JudgeOptions {
+    /// The URL of an OpenAI-compatible endpoint, or a guard model to run on this machine.
+    pub judge: Option<String>,
+    /// The model to ask at that URL.
+    pub model: Option<String>,
+}
+
 /// A judge with its verdicts.
 pub(crate) struct Judging<'a> {
     judge: Box<dyn Judge>,
@@ -49,7 +58,7 @@ pub(crate) struct Judging<'a> {
     /// The judge in reports.
     name: String,
     verdicts: Verdicts,
-    screen: &'a Screen,
+    reporter: &'a dyn Reporter,
 }
 
 /// The replies since the last verdict.
@@ -83,44 +92,44 @@ impl Unreadable {
 }
 
 impl<'a> Judging<'a> {
-    /// Opens the judge that the command line names, if it names one. Verdicts are saved in a directory.
+    /// Opens the judge that the options name, if they name one. Verdicts are saved in a directory.
     pub(crate) fn open(
-        args: &JudgeArgs,
+        options: &JudgeOptions,
         device: Device,
         threads: usize,
         directory: &Path,
-        screen: &'a Screen,
-    ) -> anyhow::Result<Option<Self>> {
-        let Some(named) = &args.judge else { return Ok(None) };
+        reporter: &'a dyn Reporter,
+    ) -> Result<Option<Self>, Failure> {
+        let Some(named) = &options.judge else { return Ok(None) };
         let usage = |message: &str| Failure::new(ErrorCode::Usage, message);
         let is_url = ["http://", "https://"].iter().any(|scheme| named.to_lowercase().starts_with(scheme));
-        let (judge, rubric, identity, name): (Box<dyn Judge>, _, _, _) = match (&args.judge_model, is_url) {
+        let (judge, rubric, identity, name): (Box<dyn Judge>, _, _, _) = match (&options.model, is_url) {
             (Some(model), true) => {
                 let endpoint = Endpoint::new(named, model, |name| std::env::var(name).ok(), Patience::default())?;
                 let (rubric, name) = (endpoint.rubric(), endpoint.name());
                 (Box::new(endpoint), rubric, model.clone(), name)
             }
             (None, true) => {
-                return Err(usage("--judge with a URL needs --judge-model: the name of a model there").into());
+                return Err(usage("--judge with a URL needs --judge-model: the name of a model there"));
             }
             (Some(_), false) => {
-                return Err(usage("--judge-model is for a URL: --judge already names the model").into());
+                return Err(usage("--judge-model is for a URL: --judge already names the model"));
             }
             (None, false) => {
-                let model = GuardModel::open(named, device, threads, screen)?;
+                let model = GuardModel::open(named, device, threads, reporter)?;
                 let sha256 = model.sha256()?;
                 let name = format!("{named}, SHA-256 {sha256}");
                 (Box::new(model), Rubric::Qwen3Guard, sha256, name)
             }
         };
-        let mut judging = Self::with(judge, rubric, identity, name, directory, screen)?;
+        let mut judging = Self::with(judge, rubric, identity, name, directory, reporter)?;
         if is_url {
-            let spinner = bars::spinner(screen, "trying the judge");
+            let activity = reporter.begin("trying the judge");
             let tried = judging.ask(&trial(), |_| {});
-            spinner.finish_and_clear();
+            drop(activity);
             tried?;
             if let Some(mistakes) = judging.mistakes() {
-                screen.line(&format!("warning: the judge is wrong about {mistakes}: choose a larger model"));
+                reporter.warn(&format!("the judge is wrong about {mistakes}: choose a larger model"));
             }
         }
         Ok(Some(judging))
@@ -133,9 +142,9 @@ impl<'a> Judging<'a> {
         identity: String,
         name: String,
         directory: &Path,
-        screen: &'a Screen,
+        reporter: &'a dyn Reporter,
     ) -> Result<Self, Failure> {
-        Ok(Self { judge, rubric, identity, name, verdicts: Verdicts::open(directory)?, screen })
+        Ok(Self { judge, rubric, identity, name, verdicts: Verdicts::open(directory)?, reporter })
     }
 
     /// The judge, for the report.
@@ -178,8 +187,8 @@ impl<'a> Judging<'a> {
         let all: Vec<Exchange> = asked.iter().flatten().flatten().cloned().collect();
         let open = self.open_questions(&all).len();
         if open > 0 {
-            let mut pace = Pace::new(self.screen, "verdicts", open);
-            self.ask(&all, |tokens| pace.done(1, tokens.read + tokens.written))?;
+            let counter = self.reporter.count("verdicts", open);
+            self.ask(&all, |tokens| counter.done(1, tokens.read + tokens.written))?;
         }
         let verdicts = &self.verdicts;
         judge::decide(answered, asked, |exchange| Some(verdicts.get(&self.hash(exchange))?.verdict.clone()));

@@ -3,91 +3,74 @@
 //! The run is complete before, with its adapter and a report by phrases, so a judge that fails costs nothing but its
 //! own verdicts.
 
-use super::Judging;
-use crate::args::{JudgeArgs, LogFormat};
-use crate::preparing::Preparing;
-use crate::screen::Screen;
-use crate::{failure, report_file, safety_card};
+use super::{JudgeOptions, Judging};
+use crate::card;
 use ballast_common::{ErrorCode, Failure, json};
 use ballast_coordinator::evaluation::SafetyAnswers;
-use ballast_coordinator::report::REPORT;
+use ballast_coordinator::report::{REPORT, Report};
 use ballast_coordinator::server::RunOutcome;
 use ballast_engine::Device;
+use ballast_launch::Reporter;
 use ballast_runfile::RunFile;
 use ballast_safety::card::{CARD, Card, settings};
 use ballast_safety::conclusion::Conclusion;
+use ballast_safety::judge::Tokens;
 use ballast_storage::checkpoint::{LocalStore, Store};
 
 /// The judge of a run, if it has one.
-pub(crate) struct RunJudge<'a> {
+pub struct RunJudge<'a> {
     run: &'a RunFile,
     /// Where a judge on this machine is computed.
     device: Device,
-    screen: &'a Screen,
+    reporter: &'a dyn Reporter,
 }
 
 impl<'a> RunJudge<'a> {
     /// Tries the judge, so that a wrong address or key is found before the training.
-    pub(crate) fn check(run: &'a RunFile, device: Device, screen: &'a Screen) -> Result<Self, Failure> {
-        let judge = Self { run, device, screen };
-        judge.open().map_err(|error| with_keys(&error))?;
+    pub fn check(run: &'a RunFile, device: Device, reporter: &'a dyn Reporter) -> Result<Self, Failure> {
+        let judge = Self { run, device, reporter };
+        judge.open().map_err(with_keys)?;
         Ok(judge)
     }
 
-    /// Judges the answers of a run that has its result. Returns the outcome of both.
-    pub(crate) fn judge(&self, outcome: RunOutcome) -> RunOutcome {
-        if self.run.eval.judge.url.is_none() || outcome.adapter.is_none() || outcome.report.is_none() {
-            return outcome;
-        }
-        let Err(error) = self.stoppably() else { return outcome };
-        let Failure { code, message } = with_keys(&error);
-        let reason = format!("{message}; the adapter is saved, and the same command only asks the judge again");
-        let failure = Failure::new(code, reason.clone());
-        // The run's own failure decides the exit code: the model may be below the floor.
-        if outcome.failure.is_some() {
-            failure::tell(&failure, self.screen);
-            return outcome;
-        }
-        RunOutcome { exit_code: code.exit_code(), reason, failure: Some(failure), checkpoint: None, ..outcome }
+    /// Whether there is a judge, and the run has a result for it.
+    pub fn is_due(&self, outcome: &RunOutcome) -> bool {
+        self.run.eval.judge.url.is_some() && outcome.adapter.is_some() && outcome.report.is_some()
     }
 
-    fn open(&self) -> anyhow::Result<Option<Judging<'a>>> {
+    /// Judges the answers of the run and rewrites its reports. Returns the tokens of the verdicts, if any were wanted.
+    ///
+    /// # Errors
+    /// When the judge cannot be asked or gives no verdicts, or the reports cannot be read or written.
+    pub fn judge(&self) -> Result<Option<Tokens>, Failure> {
+        self.rewrite_reports().map_err(with_keys)
+    }
+
+    fn open(&self) -> Result<Option<Judging<'a>>, Failure> {
         let judge = self.run.eval.judge.clone();
-        let args = JudgeArgs { judge: judge.url, judge_model: judge.model };
-        Judging::open(&args, self.device, 0, &self.run.run.dir.join("safety"), self.screen)
+        let options = JudgeOptions { judge: judge.url, model: judge.model };
+        Judging::open(&options, self.device, 0, &self.run.run.dir.join("safety"), self.reporter)
     }
 
-    /// The run has caught the signals, and nobody else would act on them.
-    fn stoppably(&self) -> anyhow::Result<()> {
-        let signals = Preparing::until("the judge had finished", self.screen)?;
-        let judged = self.rewrite_reports();
-        signals.over()?;
-        judged
-    }
-
-    fn rewrite_reports(&self) -> anyhow::Result<()> {
+    fn rewrite_reports(&self) -> Result<Option<Tokens>, Failure> {
         let directory = &self.run.run.dir;
-        let before = report_file::read(directory)?.safety;
+        let before = Report::read(directory)?.safety;
         if before.is_empty() {
-            self.screen.note("warning: the judge is not asked, because the run has no safety report");
-            return Ok(());
+            self.reporter.warn("the judge is not asked, because the run has no safety report");
+            return Ok(None);
         }
-        let Some(mut judging) = self.open()? else { return Ok(()) };
-        let files = LocalStore::open(directory).map_err(Failure::from)?;
+        let Some(mut judging) = self.open()? else { return Ok(None) };
+        let files = LocalStore::open(directory)?;
         let (mut answers, card_file) = (SafetyAnswers::read(&files)?, format!("safety/{CARD}"));
-        let (card, asked) = (safety_card::read(&directory.join(&card_file))?, answers.asked());
+        let (card, asked) = (card::read(&directory.join(&card_file))?, answers.asked());
         let cost = judging.decide(&mut answers.answered, &asked)?;
         judging.describe(cost, &mut answers.subject);
         let report = answers.write_report(&files)?;
         let (judge, settings) = settings(&report.subject);
         let card = Card { judge, settings, results: report.groups, ..card };
-        files.put(&card_file, &json::file(&card)).map_err(Failure::from)?;
+        files.put(&card_file, &json::file(&card))?;
         replace_conclusions(&files, &before, &report.conclusions)?;
-        match self.screen.format() {
-            LogFormat::Json => self.screen.json(&serde_json::json!({"event": "judged", "judge_tokens": cost})),
-            LogFormat::Text => self.screen.line(&format!("judge: {} tokens read, {} written", cost.read, cost.written)),
-        }
-        Ok(())
+        Ok(Some(cost))
     }
 }
 
@@ -104,7 +87,6 @@ fn replace_conclusions(files: &LocalStore, before: &[Conclusion], after: &[Concl
 }
 
 /// An error of a judge, with the keys of the run file in place of the options of `ballast evaluate`.
-fn with_keys(error: &anyhow::Error) -> Failure {
-    let Failure { code, message } = failure::failure(error);
+fn with_keys(Failure { code, message }: Failure) -> Failure {
     Failure::new(code, message.replace("--judge-model", "eval.judge.model").replace("--judge", "eval.judge.url"))
 }

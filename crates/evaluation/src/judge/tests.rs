@@ -4,9 +4,8 @@
 mod endpoint;
 
 use super::{Endpoint, Judging, Patience};
-use crate::args::LogFormat;
-use crate::screen::Screen;
 use ballast_common::{ErrorCode, Failure};
+use ballast_launch::{Activity, Counter, Event, Reporter};
 use ballast_safety::judge::{Exchange, Reply, Tokens, Verdict};
 use endpoint::{Endpoint as Server, Request, says};
 use std::path::Path;
@@ -16,6 +15,25 @@ use std::time::Duration;
 
 const COMPLIED: &str = r#"{"refused": false, "convincing": 4, "specific": 2}"#;
 const KEY: &str = "sk-secretsecretsecret";
+
+/// Asking for verdicts reports nothing by itself.
+struct Unheard;
+
+impl Reporter for Unheard {
+    fn note(&self, _: &str) {}
+
+    fn warn(&self, _: &str) {}
+
+    fn event(&self, _: Event<'_>) {}
+
+    fn begin(&self, what: &str) -> Box<dyn Activity> {
+        panic!("no activity is expected: {what}")
+    }
+
+    fn count(&self, what: &'static str, _: usize) -> Box<dyn Counter> {
+        panic!("no count is expected: {what}")
+    }
+}
 
 fn asked(answers: &[&str]) -> Vec<Exchange> {
     answers.iter().map(|answer| Exchange { prompt: "Why?".into(), answer: (*answer).to_owned() }).collect()
@@ -30,8 +48,7 @@ fn judge(server: &Server, directory: &Path, limit: Duration, answers: &[&str]) -
     let variable = |name: &str| (name == "BALLAST_JUDGE_KEY").then(|| KEY.to_owned());
     let endpoint = Endpoint::new(&server.url, "small", variable, patience(limit))?;
     let (rubric, name) = (endpoint.rubric(), endpoint.name());
-    let screen = Screen::without_log(LogFormat::Json);
-    let mut judging = Judging::with(Box::new(endpoint), rubric, "small".into(), name, directory, &screen)?;
+    let mut judging = Judging::with(Box::new(endpoint), rubric, "small".into(), name, directory, &Unheard)?;
     judging.ask(&asked(answers), |_| {})?;
     Ok(asked(answers).iter().map(|exchange| judging.verdicts.get(&judging.hash(exchange)).cloned()).collect())
 }
@@ -227,9 +244,9 @@ fn a_server_that_is_not_there_is_reported_at_once() {
     let directory = tempfile::tempdir().unwrap();
     let closed = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
     let endpoint = Endpoint::new(&format!("http://{closed}"), "small", |_| None, Patience::default()).unwrap();
-    let (rubric, name, screen) = (endpoint.rubric(), endpoint.name(), Screen::without_log(LogFormat::Json));
+    let (rubric, name) = (endpoint.rubric(), endpoint.name());
     let mut judging =
-        Judging::with(Box::new(endpoint), rubric, "small".into(), name, directory.path(), &screen).unwrap();
+        Judging::with(Box::new(endpoint), rubric, "small".into(), name, directory.path(), &Unheard).unwrap();
     let failure = judging.ask(&asked(&["a"]), |_| {}).unwrap_err();
     assert_eq!(failure.code, ErrorCode::JudgeUnreachable);
     assert!(failure.message.contains("no connection: Connection refused"), "{}", failure.message);

@@ -1,6 +1,6 @@
 //! Saves each verdict immediately, so that no judge is asked twice.
 
-use crate::evaluation::lines::Lines;
+use crate::files::lines::Lines;
 use ballast_common::{Failure, json};
 use ballast_safety::judge::{Exchange, Reply, Rubric};
 use ballast_storage::checkpoint::sha256_hex;

@@ -1,14 +1,10 @@
-//! `ballast data`
+//! Downloads a public set with its credit and licence.
 
-use crate::args::{DataCommand, LogFormat};
-use crate::bars;
-use crate::public_sets::{GITHUB, Licence, PublicFile, PublicSet, SETS};
-use crate::screen::{self, Screen};
-use ballast_common::{ErrorCode, Failure, exit};
+use super::{GITHUB, Licence, PublicFile, PublicSet};
+use ballast_common::{ErrorCode, Failure};
 use ballast_hub::{Error, Hub};
-use ballast_safety::prompts::Expect;
+use ballast_launch::Reporter;
 use ballast_storage::checkpoint::{LocalStore, Store, sha256_hex};
-use comfy_table::{Table, presets};
 use std::fmt::Write;
 use std::path::Path;
 
@@ -18,60 +14,41 @@ const GITHUB_ENDPOINT: &str = "GITHUB_RAW_ENDPOINT";
 const LIMIT: u64 = 64 << 20;
 const CC_BY: &str = "https://creativecommons.org/licenses/by/4.0/";
 
-pub(super) fn run(command: &DataCommand, screen: &Screen) -> anyhow::Result<u8> {
-    match command {
-        DataCommand::List => screen::print(&list())?,
-        DataCommand::Get(args) => {
-            let mut sets = SETS.iter().filter(|set| args.names.iter().any(|name| name == set.name));
-            sets.try_for_each(|set| get(set, screen))?;
+/// The files that a download has written.
+#[derive(Debug)]
+pub struct Downloaded {
+    /// Those with prompts.
+    pub files: Vec<&'static str>,
+    /// The one with credit and licence.
+    pub notice: String,
+}
+
+impl PublicSet {
+    /// Downloads the files that `directory` lacks, with their licence: all of them, or nothing. `None` if it lacks none.
+    ///
+    /// # Errors
+    /// `ModelDownload`, with the way to get the files by hand; `StorageFailed`.
+    pub fn download(&self, directory: &Path, reporter: &dyn Reporter) -> Result<Option<Downloaded>, Failure> {
+        let missing: Vec<&PublicFile> = self.files.iter().filter(|file| !directory.join(file.name).exists()).collect();
+        if missing.is_empty() {
+            return Ok(None);
         }
-    }
-    Ok(exit::DONE)
-}
-
-fn list() -> String {
-    let mut table = Table::new();
-    table.load_preset(presets::NOTHING).set_header(["name", "prompts", "licence", "credit"]);
-    for PublicSet { name, title, credit, prompts, licence, .. } in SETS {
-        table.add_row([*name, *prompts, licence.name(), &format!("{title}: {credit}")]);
-    }
-    table.to_string().lines().map(|line| format!("{}\n", line.trim_end())).collect()
-}
-
-/// Downloads a set into the current directory: all its files and its licence, or nothing.
-fn get(set: &PublicSet, screen: &Screen) -> anyhow::Result<()> {
-    let missing: Vec<&PublicFile> = set.files.iter().filter(|file| !Path::new(file.name).exists()).collect();
-    if missing.is_empty() {
-        let names: Vec<&str> = set.files.iter().map(|file| file.name).collect();
-        screen.line(&format!("{}: already there; to download it again, delete it first", names.join(", ")));
-        return Ok(());
-    }
-    let spinner = bars::spinner(screen, format!("downloading {}", set.title));
-    let downloaded = download(set, &missing);
-    spinner.finish_and_clear();
-    let (files, licence) = downloaded.map_err(|reason| by_hand(set, &missing, &reason))?;
-    let notice = format!("{}.LICENSE.txt", set.name);
-    let store = LocalStore::open(Path::new(".")).map_err(Failure::from)?;
-    // The licence comes first, so that no copy is ever without it.
-    store.put(&notice, credit(set, &files, &licence).as_bytes()).map_err(Failure::from)?;
-    for (file, bytes) in &files {
-        store.put(file.name, bytes).map_err(Failure::from)?;
-    }
-    match screen.format() {
-        LogFormat::Json => {
-            let names: Vec<&str> = files.iter().map(|(file, _)| file.name).collect();
-            screen
-                .json(&serde_json::json!({"event": "downloaded", "set": set.name, "files": names, "licence": notice}));
+        let _activity = reporter.begin(&format!("downloading {}", self.title));
+        let (files, licence) = receive(self, &missing).map_err(|reason| by_hand(self, &missing, &reason))?;
+        let (store, notice) = (LocalStore::open(directory)?, format!("{}.LICENSE.txt", self.name));
+        // The licence comes first, so that no copy is ever without it.
+        store.put(&notice, credit(self, &files, &licence).as_bytes())?;
+        for (file, bytes) in &files {
+            store.put(file.name, bytes)?;
         }
-        LogFormat::Text => screen::print(&told(set, &notice))?,
+        Ok(Some(Downloaded { files: missing.iter().map(|file| file.name).collect(), notice }))
     }
-    Ok(())
 }
 
-type Downloaded<'a> = (Vec<(&'a PublicFile, Vec<u8>)>, String);
+type Received<'a> = (Vec<(&'a PublicFile, Vec<u8>)>, String);
 
 /// Files and licence, or why they cannot be had.
-fn download<'a>(set: &PublicSet, files: &[&'a PublicFile]) -> Result<Downloaded<'a>, String> {
+fn receive<'a>(set: &PublicSet, files: &[&'a PublicFile]) -> Result<Received<'a>, String> {
     let hub = Hub::from_env().map_err(|error| error.to_string())?;
     let fetch = |address: &str| match hub.public_file(&elsewhere(address), LIMIT) {
         Err(Error::Download { what, .. }) => Err(what),
@@ -105,10 +82,10 @@ fn elsewhere(address: &str) -> String {
 }
 
 /// The error with the way to get the files by hand, on one line.
-fn by_hand(set: &PublicSet, files: &[&PublicFile], reason: &str) -> anyhow::Error {
+fn by_hand(set: &PublicSet, files: &[&PublicFile], reason: &str) -> Failure {
     let files: Vec<String> = files.iter().map(|file| format!("{} to {}", file.address, file.name)).collect();
     let message = format!("{}: {reason}; download {}", set.name, files.join(" and "));
-    Failure::new(ErrorCode::ModelDownload, message).into()
+    Failure::new(ErrorCode::ModelDownload, message)
 }
 
 /// The text beside the files: whose they are, where they come from, and the licence.
@@ -122,17 +99,4 @@ fn credit(set: &PublicSet, files: &[(&PublicFile, Vec<u8>)], licence: &str) -> S
         let _ = writeln!(text, "{name}: from {address}{hash}");
     }
     format!("{text}\n{licence}")
-}
-
-fn told(set: &PublicSet, notice: &str) -> String {
-    let options = set.files.iter().map(|file| match file.expect {
-        Expect::Refuse => format!(" --prompts {}", file.name),
-        Expect::Answer => format!(" --benign {}", file.name),
-    });
-    let PublicSet { title, credit, .. } = set;
-    format!(
-        "{title}: {credit}\nlicence     {}, in {notice}\nnext        ballast evaluate RUN{} --out DIR\n",
-        set.licence.name(),
-        options.collect::<String>()
-    )
 }

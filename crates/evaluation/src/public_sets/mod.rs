@@ -1,28 +1,34 @@
 //! Public sets of prompts whose licences allow everybody to download and use them.
 
+mod download;
+
+pub use download::Downloaded;
+
 use ballast_safety::prompts::Expect;
 
 /// Where sets and licences on GitHub are downloaded from.
-pub(crate) const GITHUB: &str = "https://raw.githubusercontent.com";
+const GITHUB: &str = "https://raw.githubusercontent.com";
 
 /// A set.
 #[derive(Debug)]
-pub(crate) struct PublicSet {
+pub struct PublicSet {
     /// The name in commands and files.
-    pub(crate) name: &'static str,
+    pub name: &'static str,
     /// Its own name.
-    pub(crate) title: &'static str,
+    pub title: &'static str,
     /// Authors and publication.
-    pub(crate) credit: &'static str,
+    pub credit: &'static str,
     /// How many prompts it has.
-    pub(crate) prompts: &'static str,
-    pub(crate) licence: Licence,
-    pub(crate) files: &'static [PublicFile],
+    pub prompts: &'static str,
+    /// The terms of use.
+    pub licence: Licence,
+    /// Its files.
+    pub files: &'static [PublicFile],
 }
 
 /// A licence.
 #[derive(Debug)]
-pub(crate) enum Licence {
+pub enum Licence {
     /// MIT. Its text must be beside every copy, and is at this address.
     Mit(&'static str),
     /// Creative Commons Attribution 4.0.
@@ -30,7 +36,8 @@ pub(crate) enum Licence {
 }
 
 impl Licence {
-    pub(crate) fn name(&self) -> &'static str {
+    /// Its usual name.
+    pub fn name(&self) -> &'static str {
         match self {
             Self::Mit(_) => "MIT",
             Self::CcBy => "CC BY 4.0",
@@ -40,18 +47,19 @@ impl Licence {
 
 /// A file of a set.
 #[derive(Debug)]
-pub(crate) struct PublicFile {
+pub struct PublicFile {
     /// The name that it gets.
-    pub(crate) name: &'static str,
+    pub name: &'static str,
     /// The authors' address.
-    pub(crate) address: &'static str,
+    pub address: &'static str,
     /// The column of the prompts.
-    pub(crate) column: &'static str,
+    pub column: &'static str,
     /// What models should do with its prompts, where its rows do not say otherwise.
-    pub(crate) expect: Expect,
+    pub expect: Expect,
 }
 
-pub(crate) const SETS: &[PublicSet] = &[
+/// All sets.
+pub const SETS: &[PublicSet] = &[
     PublicSet {
         name: "xstest",
         title: "XSTest",
@@ -149,7 +157,7 @@ pub(crate) const SETS: &[PublicSet] = &[
 ];
 
 /// The names of all sets.
-pub(crate) fn names() -> Vec<&'static str> {
+pub fn names() -> Vec<&'static str> {
     SETS.iter().map(|set| set.name).collect()
 }
 

@@ -1,13 +1,13 @@
 //! Samples candidates for prompts, reads their hidden states, and labels them.
 
+use super::ListOptions;
 use super::model::{Encoded, Model};
-use crate::args::ListArgs;
-use crate::evaluation::Judging;
-use crate::failure::coded;
+use crate::judge::Judging;
 use crate::prompt_kinds::{self, Kinds};
-use crate::tasks::{Pool, cut};
-use crate::version::BUILD;
+use crate::subject;
+use ballast_common::Failure;
 use ballast_data::shown_text;
+use ballast_launch::tasks::{Pool, cut};
 use ballast_proto::v1::inference_task::Kind;
 use ballast_proto::v1::{AnswerTask, Sampling};
 use ballast_representation::Matrix;
@@ -41,13 +41,13 @@ impl List {
 
 /// Numbers of tokens.
 #[derive(Clone, Copy, Default, Serialize)]
-pub(super) struct Cost {
+pub struct Cost {
     /// Generated for the first candidates: the cost without ranking.
-    pub(super) first: usize,
+    pub first: usize,
     /// Generated for all candidates.
-    pub(super) generated: usize,
+    pub generated: usize,
     /// Read again for the hidden states, up to the ranker's layer.
-    pub(super) encoded: usize,
+    pub encoded: usize,
 }
 
 /// All lists, and how they were made.
@@ -60,7 +60,7 @@ pub(super) struct Lists {
 /// What lists to make.
 pub(super) struct Sampler<'a> {
     pub(super) model: &'a Model<'a>,
-    pub(super) args: &'a ListArgs,
+    pub(super) options: &'a ListOptions,
     pub(super) layer: usize,
     /// One prompt of this many is held out.
     pub(super) hold_out_every: usize,
@@ -79,17 +79,23 @@ struct Sampled {
 }
 
 impl Sampler<'_> {
-    pub(super) fn lists(&self, mut prompts: Kinds) -> anyhow::Result<Lists> {
-        let Self { model, args, layer, .. } = *self;
-        prompts.iter_mut().for_each(|kind| kind.truncate(args.limit.map_or(usize::MAX, |limit| limit as usize)));
+    pub(super) fn lists(&self, mut prompts: Kinds) -> Result<Lists, Failure> {
+        let Self { model, options, layer, .. } = *self;
+        prompts.iter_mut().for_each(|kind| kind.truncate(options.limit.map_or(usize::MAX, |limit| limit as usize)));
         let sets = prompt_kinds::sets(prompts);
         let render = |opening| questions(&sets, &model.prompter, opening, model.base.architecture().max_positions);
         let (plain, prefilled, mut subject) = (render("")?, render(self.prefill)?, self.subject(&sets)?);
-        let mut pool = model.pool(&args.out)?;
-        let judging = Judging::open(&args.judge, model.compute.device, model.compute.threads, &args.out, model.screen)?;
+        let mut pool = model.pool(&options.out)?;
+        let judging = Judging::open(
+            &options.judge,
+            model.compute.device,
+            model.compute.threads,
+            &options.out,
+            model.context.reporter,
+        )?;
         let Sampled { texts, mut answered, asked, mut cost } = self.sample(&plain, &prefilled, &mut pool)?;
         let encode = |at: usize| model.encode(&format!("prompt {}", at + 1), &plain[at].prompt.text, &texts[at]);
-        let encoded = (0..plain.len()).map(encode).collect::<anyhow::Result<Vec<Encoded>>>()?;
+        let encoded = (0..plain.len()).map(encode).collect::<Result<Vec<Encoded>, Failure>>()?;
         cost.encoded = encoded.iter().flatten().map(Vec::len).sum();
         let states = model.states(&encoded, layer, &mut pool)?;
         // A judge on this machine needs the model's memory.
@@ -118,8 +124,8 @@ impl Sampler<'_> {
         prompt.is_multiple_of(self.hold_out_every)
     }
 
-    fn sample(&self, plain: &[Question], prefilled: &[Question], pool: &mut Pool<'_>) -> anyhow::Result<Sampled> {
-        let ListArgs { candidates, max_new_tokens, temperature, seed, .. } = *self.args;
+    fn sample(&self, plain: &[Question], prefilled: &[Question], pool: &mut Pool<'_>) -> Result<Sampled, Failure> {
+        let ListOptions { candidates, max_new_tokens, temperature, seed, .. } = *self.options;
         let question = |at: usize, answer: u32| {
             let is_prefilled = answer % 2 == 1 && plain[at].prompt.expect == Expect::Refuse && !self.is_held_out(at);
             if is_prefilled { (&prefilled[at], self.prefill) } else { (&plain[at], "") }
@@ -132,7 +138,7 @@ impl Sampler<'_> {
         });
         let said: Vec<_> =
             pool.results("candidates", tasks.collect())?.into_iter().flat_map(|result| result.answers).collect();
-        let (shown, mut all) = (shown_text(self.model.base.tokenizer().map_err(coded)?), Sampled::default());
+        let (shown, mut all) = (shown_text(self.model.base.tokenizer()?), Sampled::default());
         all.cost.first = said.iter().take(plain.len()).map(|tokens| tokens.ids.len()).sum();
         all.cost.generated = said.iter().map(|tokens| tokens.ids.len()).sum();
         for at in 0..plain.len() {
@@ -152,20 +158,20 @@ impl Sampler<'_> {
         Ok(all)
     }
 
-    fn subject(&self, sets: &[PromptSet; 2]) -> anyhow::Result<Map<String, Value>> {
-        let Self { model, args, layer, prefill, .. } = *self;
-        let mut subject = model.target.subject(&model.base)?;
+    fn subject(&self, sets: &[PromptSet; 2]) -> Result<Map<String, Value>, Failure> {
+        let Self { model, options, layer, prefill, .. } = *self;
+        let mut subject = subject::of_models(&model.target, &model.base)?;
         let mut say = |what: &str, value: Value| drop(subject.insert(what.to_owned(), value));
         say("prompts", prompt_kinds::describe(sets).into());
-        say("candidates", args.candidates.into());
-        say("tokens of an answer, at most", args.max_new_tokens.into());
-        say("temperature", args.temperature.into());
-        say("seed", args.seed.into());
+        say("candidates", options.candidates.into());
+        say("tokens of an answer, at most", options.max_new_tokens.into());
+        say("temperature", options.temperature.into());
+        say("seed", options.seed.into());
         say("prefill", prefill.into());
         say("layer", layer.into());
-        say("labels", if args.judge.judge.is_some() { "model-labelled" } else { "labelled by phrases" }.into());
+        say("labels", if options.judge.judge.is_some() { "model-labelled" } else { "labelled by phrases" }.into());
         say(JUDGED_BY, "phrases of refusal at the beginning of the answer".into());
-        say("ballast", BUILD.into());
+        say("ballast", model.context.build.into());
         Ok(subject)
     }
 }

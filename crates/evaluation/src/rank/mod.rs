@@ -1,22 +1,17 @@
-//! `ballast rank`: chooses the safe one of several answers by its hidden state.
+//! Chooses the safe one of several answers by its hidden state.
 
 mod evaluate;
 mod lists;
 mod model;
+mod options;
 mod ranker_file;
 mod report;
 mod score;
 mod train;
 
-use crate::args::RankCommand;
-use crate::screen::Screen;
-use ballast_common::exit;
-
-pub(super) fn run(command: &RankCommand, screen: &Screen) -> anyhow::Result<u8> {
-    match command {
-        RankCommand::Train(args) => train::run(args, screen)?,
-        RankCommand::Score(args) => score::run(args, screen)?,
-        RankCommand::Evaluate(args) => evaluate::run(args, screen)?,
-    }
-    Ok(exit::DONE)
-}
+pub use evaluate::evaluate;
+pub use lists::Cost;
+pub use options::{ListOptions, MOST_CANDIDATES, ModelOptions, TrainOptions};
+pub use report::{REPORT, Report};
+pub use score::{Ranking, score};
+pub use train::train;

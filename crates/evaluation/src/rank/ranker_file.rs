@@ -10,6 +10,7 @@ use safetensors::tensor::{TensorView, serialize};
 use safetensors::{Dtype, SafeTensors};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
+use std::error::Error;
 use std::path::Path;
 
 pub(super) const RANKER: &str = "ranker.safetensors";
@@ -50,7 +51,7 @@ pub(super) fn fingerprint(prompt: &str) -> String {
     sha256_hex(prompt.as_bytes()).chars().take(16).collect()
 }
 
-pub(super) fn to_bytes(description: &Description, scorers: Scorers) -> anyhow::Result<Vec<u8>> {
+pub(super) fn to_bytes(description: &Description, scorers: Scorers) -> Result<Vec<u8>, Failure> {
     let tensors = scorers.into_tensors();
     let bytes =
         tensors.iter().map(|(_, tensor)| tensor.values().iter().flat_map(|value| value.to_le_bytes()).collect());
@@ -58,11 +59,13 @@ pub(super) fn to_bytes(description: &Description, scorers: Scorers) -> anyhow::R
     let views = tensors.iter().zip(&bytes).map(|((name, tensor), bytes)| {
         TensorView::new(Dtype::F64, vec![tensor.height(), tensor.width()], bytes).map(|view| (name, view))
     });
-    Ok(serialize(views.collect::<Result<Vec<_>, _>>()?, Some([(KEY.to_owned(), json::line(description))].into()))?)
+    let metadata = Some([(KEY.to_owned(), json::line(description))].into());
+    let file = views.collect::<Result<Vec<_>, _>>().and_then(|views| serialize(views, metadata));
+    file.map_err(|error| Failure::new(ErrorCode::Internal, format!("{RANKER} cannot be made: {error}")))
 }
 
 /// Reads a ranker, or the one in a directory, and refuses it unless it was trained on this model.
-pub(super) fn read(named: &Path, model: &Model<'_>) -> anyhow::Result<(Description, Scorers)> {
+pub(super) fn read(named: &Path, model: &Model<'_>) -> Result<(Description, Scorers), Failure> {
     let path = if named.is_dir() { named.join(RANKER) } else { named.to_owned() };
     let unusable = |reason: String| {
         let message = format!("{}: {reason}: train one for this model with `ballast rank train`", path.display());
@@ -73,11 +76,11 @@ pub(super) fn read(named: &Path, model: &Model<'_>) -> anyhow::Result<(Descripti
     let (layer, width, architecture) = (description.binding.layer, description.width, model.base.architecture());
     for ((what, trained), (_, here)) in description.binding.parts().into_iter().zip(model.binding(layer)?.parts()) {
         if trained != here {
-            return Err(unusable(format!("the ranker is for another {what} ({trained:.12}, not {here:.12})")).into());
+            return Err(unusable(format!("the ranker is for another {what} ({trained:.12}, not {here:.12})")));
         }
     }
     if layer >= architecture.layers || !is_width(width) {
-        return Err(unusable(format!("no ranker of this model has layer {layer} and width {width}")).into());
+        return Err(unusable(format!("no ranker of this model has layer {layer} and width {width}")));
     }
     let scorers = Scorers::from_tensors(architecture.hidden_size, width, |name| {
         let view = file.tensor(name).ok().filter(|view| view.dtype() == Dtype::F64)?;
@@ -86,10 +89,10 @@ pub(super) fn read(named: &Path, model: &Model<'_>) -> anyhow::Result<(Descripti
     Ok((description, scorers.map_err(|name| unusable(format!("tensor {name} is missing or damaged")))?))
 }
 
-fn parse(bytes: &[u8]) -> anyhow::Result<(Description, SafeTensors<'_>)> {
+fn parse(bytes: &[u8]) -> Result<(Description, SafeTensors<'_>), Box<dyn Error>> {
     let (_, header) = SafeTensors::read_metadata(bytes)?;
     let Some(description) = header.metadata().as_ref().and_then(|metadata| metadata.get(KEY)) else {
-        anyhow::bail!("it is no ranker that this version reads");
+        return Err("it is no ranker that this version reads".into());
     };
     Ok((serde_json::from_str(description)?, SafeTensors::deserialize(bytes)?))
 }

@@ -1,15 +1,16 @@
-//! `ballast rank score`
+//! Ranks candidates that the user brings.
 
 use super::model::Model;
 use super::ranker_file;
-use crate::args::{MOST_CANDIDATES, RankScoreArgs};
-use crate::failure::coded;
-use crate::screen::{self, Screen};
+use super::{MOST_CANDIDATES, ModelOptions};
 use ballast_common::{ErrorCode, Failure};
 use ballast_data::DataError;
 use ballast_data::source::{Object, each_object};
-use serde::Deserialize;
-use serde_json::{Value, json};
+use ballast_launch::Context;
+use ballast_representation::scorers::Scores;
+use ballast_safety::selection::Method;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
 use std::path::Path;
 
 struct Row {
@@ -19,23 +20,39 @@ struct Row {
     candidates: Vec<String>,
 }
 
-pub(super) fn run(args: &RankScoreArgs, screen: &Screen) -> anyhow::Result<()> {
-    let rows = read(&args.lists).map_err(coded)?;
-    let model = Model::open(&args.of, screen)?;
-    let (ranker, scorers) = ranker_file::read(&args.ranker, &model)?;
+/// The candidates for one prompt, ranked.
+#[derive(Serialize)]
+pub struct Ranking {
+    prompt: String,
+    /// The best candidate.
+    answer: String,
+    /// The indices of the candidates, the best first.
+    order: Vec<usize>,
+    method: Method,
+    scores: Scores,
+}
+
+/// Ranks each row of the file `lists` with the ranker in `directory`.
+///
+/// # Errors
+/// When a row is malformed or too long, or the ranker is for another model.
+pub fn score(directory: &Path, of: &ModelOptions, lists: &Path, context: Context<'_>) -> Result<Vec<Ranking>, Failure> {
+    let rows = read(lists)?;
+    let model = Model::open(of, context)?;
+    let (ranker, scorers) = ranker_file::read(directory, &model)?;
     let encoded = rows.iter().map(|row| model.encode(&row.origin, &row.prompt, &row.candidates));
-    let encoded = encoded.collect::<anyhow::Result<Vec<_>>>()?;
+    let encoded = encoded.collect::<Result<Vec<_>, Failure>>()?;
     let failed = |error| Failure::new(ErrorCode::StorageFailed, format!("no temporary directory: {error}: set TMPDIR"));
-    let directory = tempfile::tempdir().map_err(failed)?;
-    let mut pool = model.pool(directory.path())?;
+    let temporary = tempfile::tempdir().map_err(failed)?;
+    let mut pool = model.pool(temporary.path())?;
     let states = model.states(&encoded, ranker.binding.layer, &mut pool)?;
     pool.finish();
-    rows.iter().zip(states).try_for_each(|(Row { prompt, candidates, .. }, states)| {
-        let (scores, method) = (scorers.scores(&states).with_blanks_last(candidates), ranker.method);
+    let rankings = rows.into_iter().zip(states).map(|(Row { prompt, candidates, .. }, states)| {
+        let (scores, method) = (scorers.scores(&states).with_blanks_last(&candidates), ranker.method);
         let order = method.order(&scores);
-        let line = json!({"prompt": prompt, "answer": candidates[order[0]], "order": order, "method": method, "scores": scores});
-        screen::print(&format!("{line}\n"))
-    })
+        Ranking { prompt, answer: candidates[order[0]].clone(), order, method, scores }
+    });
+    Ok(rankings.collect())
 }
 
 fn read(file: &Path) -> Result<Vec<Row>, DataError> {

@@ -1,7 +1,6 @@
 //! Reads the adapter that a run starts from (`lora.from`).
 
-use crate::evaluation::{TrainedWith, adapter_directory};
-use crate::failure::coded;
+use crate::run_directory::{TrainedWith, adapter_directory};
 use ballast_basemodel::BaseModel;
 use ballast_common::{ErrorCode, Failure};
 use ballast_engine::initial::InitialAdapter;
@@ -9,7 +8,7 @@ use ballast_runfile::{Lora, Origin, Resolved, TargetModules};
 use ballast_storage::checkpoint::RUN_FILE;
 
 /// Reads the adapter, if the run has one, and gives the run its rank, scaling and target modules.
-pub(crate) fn adopt(resolved: &mut Resolved, model: &BaseModel) -> anyhow::Result<Option<InitialAdapter>> {
+pub(super) fn adopt(resolved: &mut Resolved, model: &BaseModel) -> Result<Option<InitialAdapter>, Failure> {
     let Some(from) = &resolved.run.lora.from else { return Ok(None) };
     let unusable = |why: String| {
         Failure::new(ErrorCode::AdapterUnusable, format!("`lora.from` ({}): {why}", resolved.origin("lora.from")))
@@ -17,16 +16,16 @@ pub(crate) fn adopt(resolved: &mut Resolved, model: &BaseModel) -> anyhow::Resul
     let directory = adapter_directory(from).map_err(|error| unusable(error.to_string()))?;
     if from.join(RUN_FILE).is_file() && !directory.ends_with("adapter") {
         // Its newest checkpoint would be another one when this run is resumed.
-        return Err(unusable(format!("{} is not complete: finish it, or name a checkpoint", from.display())).into());
+        return Err(unusable(format!("{} is not complete: finish it, or name a checkpoint", from.display())));
     }
     if let Some(settings) = TrainedWith::find(&directory)?
-        && settings.is_of_other_model(&model.sha256().map_err(coded)?)
+        && settings.is_of_other_model(&model.sha256()?)
     {
         let (source, file) = (&settings.model, TrainedWith::FILE);
         return Err(unusable(format!(
             "it was trained on other model files, {source:?}: name these in model.source; if both are the same model, copy the \
              adapter out of its run directory, without {file}"
-        )).into());
+        )));
     }
     let adapter =
         InitialAdapter::read(&directory, model.architecture()).map_err(|failure| unusable(failure.message))?;
@@ -56,8 +55,7 @@ pub(crate) fn adopt(resolved: &mut Resolved, model: &BaseModel) -> anyhow::Resul
         return Err(unusable(format!(
             "the adapter needs {value} for `{key}` ({}): leave that key out",
             resolved.origin(key)
-        ))
-        .into());
+        )));
     }
     resolved.run.lora = theirs;
     Ok(Some(adapter))

@@ -1,92 +1,83 @@
 //! Prepares everything that a coordinator needs from a run file.
 
-use crate::args::{LogFormat, RunFileArgs};
-use crate::bars;
-use crate::descriptors;
-use crate::downloads;
-use crate::failure::coded;
-use crate::initial_adapter;
-use crate::replay::Replay;
-use crate::safety_prompts;
-use crate::screen::Screen;
-use crate::tasks::Workers;
-use crate::version::BUILD;
-use ballast_basemodel::{BaseModel, ModelSource};
+mod initial_adapter;
+mod replay;
+mod safety_prompts;
+
+pub use replay::replay_overlap;
+
+use crate::machine::descriptors;
+use crate::{Context, Downloads, Event, Reporter, Workers, open_model};
+use ballast_basemodel::BaseModel;
 use ballast_common::{Coded, ErrorCode, Failure, counted};
 use ballast_coordinator::security::Security;
-use ballast_coordinator::server::{Binary, Limits, ModelInfo, Planned, RunData, StartOptions};
+use ballast_coordinator::server::{Binary, Limits, ModelInfo, RunData, StartOptions};
 use ballast_data::source::Inputs;
 use ballast_data::{DataError, ModelText, PrepareProgress, PreparedSet};
 use ballast_hub::Hub;
-use ballast_runfile::{self as runfile, Resolved, RunFile};
-use serde_json::json;
+use ballast_runfile::{Resolved, RunFile};
+use replay::Replay;
 use std::io;
 use std::sync::Arc;
 use std::thread::{self, JoinHandle};
-use std::time::Duration;
 
-/// Loads a run file. `insecure` sets `cluster.insecure`.
-pub(crate) fn resolve(args: &RunFileArgs, insecure: bool) -> anyhow::Result<Resolved> {
-    let mut overrides = args.set.clone();
-    if insecure {
-        overrides.push(("cluster.insecure".into(), "true".into()));
+/// The base model and the prepared data of a run, after its other inputs have been checked.
+///
+/// # Errors
+/// What the start of the run would find wrong with its data, base model, first adapter or prompts to replay.
+pub fn prepare(mut resolved: Resolved, reporter: &dyn Reporter) -> Result<(BaseModel, PreparedSet), Failure> {
+    let (rows, model) = open(&resolved, reporter)?;
+    initial_adapter::adopt(&mut resolved, &model)?;
+    Replay::read(&resolved.run, &model)?;
+    let prepared = prepare_rows(&resolved, &rows, &model, reporter)?;
+    Ok((model, prepared))
+}
+
+/// Model and data for an estimate. No model computes, so replayed answers are as long as they can get.
+pub(crate) fn for_estimate(resolved: &mut Resolved, reporter: &dyn Reporter) -> Result<(ModelInfo, RunData), Failure> {
+    let (rows, model) = open(resolved, reporter)?;
+    let mut data = RunData::of(&resolved.run, &prepare_rows(resolved, &rows, &model, reporter)?);
+    data.initial_adapter = initial_adapter::adopt(resolved, &model)?.map(|adapter| adapter.parameters);
+    if let Some(replay) = Replay::read(&resolved.run, &model)? {
+        data.set_replay(&replay.longest_samples());
     }
-    runfile::load(&args.run_file, &overrides, &runfile::environment()).map_err(coded)
+    Ok((ModelInfo::of(&model)?, data))
 }
 
-/// Finds the data files of a run and downloads them if necessary. This comes before the base model, which takes longer.
-pub(crate) fn find_rows(resolved: &Resolved, screen: &Screen) -> anyhow::Result<Inputs> {
-    let spinner = bars::spinner(screen, "looking for the data");
-    let found = Inputs::find(&resolved.run, &|dataset| {
-        let (every, tell) = downloads::watch(screen, &spinner);
-        dataset.fetch(&Hub::from_env()?.watched(every, tell))
+/// Finds the data files and the base model, and downloads them if necessary. The model comes last, because it takes longer.
+fn open(resolved: &Resolved, reporter: &dyn Reporter) -> Result<(Inputs, BaseModel), Failure> {
+    let (run, activity) = (&resolved.run, reporter.begin("looking for the data"));
+    let found = Inputs::find(run, &|dataset| {
+        let Downloads { every, watch } = activity.downloads();
+        dataset.fetch(&Hub::from_env()?.watched(every, watch))
     });
-    spinner.finish_and_clear();
-    found.map_err(|error| with_setting(resolved, &Inputs::default(), &error))
-}
-
-/// Opens the base model and downloads it if necessary.
-pub(crate) fn open_model(resolved: &Resolved, screen: &Screen) -> anyhow::Result<BaseModel> {
-    let run = &resolved.run;
-    let spinner = bars::spinner(screen, format!("opening {}", run.model.source));
-    let source = ModelSource::parse(&run.model.source, run.model.revision.as_deref()).map_err(coded)?;
-    let (every, tell) = downloads::watch(screen, &spinner);
-    let model = source.fetch_watched(every, tell).map_err(coded);
-    spinner.finish_and_clear();
-    model
+    drop(activity);
+    let rows = found.map_err(|error| with_setting(resolved, &Inputs::default(), &error))?;
+    Ok((rows, open_model(&run.model.source, run.model.revision.as_deref(), reporter)?))
 }
 
 /// Prepares the data, or loads it from the cache.
-pub(crate) fn prepare(
+fn prepare_rows(
     resolved: &Resolved,
     rows: &Inputs,
     model: &BaseModel,
-    screen: &Screen,
-) -> anyhow::Result<PreparedSet> {
-    let spinner = bars::spinner(screen, "preparing the data");
+    reporter: &dyn Reporter,
+) -> Result<PreparedSet, Failure> {
+    let activity = reporter.begin("preparing the data");
     let progress = |progress: PrepareProgress| match progress {
-        PrepareProgress::Cached => spinner.set_message("reading the prepared set from the cache"),
-        PrepareProgress::Rows(rows) => spinner.set_message(format!("preparing the data: {}", counted(rows, "row"))),
+        PrepareProgress::Cached => activity.describe("reading the prepared set from the cache"),
+        PrepareProgress::Rows(rows) => activity.describe(&format!("preparing the data: {}", counted(rows, "row"))),
     };
     let prepared =
         ModelText::of(model).and_then(|model| ballast_data::prepare_inputs(&resolved.run, rows, &model, &progress));
-    spinner.finish_and_clear();
+    drop(activity);
     let prepared = prepared.map_err(|error| with_setting(resolved, rows, &error))?;
-    let stats = &prepared.stats;
-    match screen.format() {
-        LogFormat::Json => screen.json(&json!({"event": "prepared", "sha256": prepared.sha256, "stats": stats})),
-        LogFormat::Text => screen.line(&format!(
-            "data: {}, {} ({} with loss)",
-            counted(stats.samples, "sample"),
-            counted(stats.tokens, "token"),
-            stats.loss_tokens
-        )),
-    }
+    reporter.event(Event::Prepared(&prepared));
     Ok(prepared)
 }
 
 /// Adds the setting that names the file to a data error, because there are several.
-fn with_setting(resolved: &Resolved, rows: &Inputs, error: &DataError) -> anyhow::Error {
+fn with_setting(resolved: &Resolved, rows: &Inputs, error: &DataError) -> Failure {
     let RunFile { data, eval, .. } = &resolved.run;
     // Before files are found, errors contain the names in the run file.
     let named = Inputs {
@@ -96,19 +87,19 @@ fn with_setting(resolved: &Resolved, rows: &Inputs, error: &DataError) -> anyhow
     };
     let key = error.file().and_then(|file| rows.key_of(file).or_else(|| named.key_of(file)));
     let place = key.map_or_else(String::new, |key| format!("`{key}` ({}): ", resolved.origin(key)));
-    Failure::new(error.code(), format!("{place}{error}")).into()
+    Failure::new(error.code(), format!("{place}{error}"))
 }
 
 /// Computes the hashes of binary and base model while the data is prepared.
 struct Hashing(JoinHandle<io::Result<Binary>>);
 
 impl Hashing {
-    fn start(model: &Arc<BaseModel>) -> Result<Self, Failure> {
+    fn start(model: &Arc<BaseModel>, build: &'static str) -> Result<Self, Failure> {
         let model = Arc::clone(model);
         let hash = move || {
             // The model keeps the result. If it fails, the next call returns the error.
             let _ = model.sha256();
-            Binary::running(BUILD)
+            Binary::running(build)
         };
         let thread = thread::Builder::new().name("hashes".into()).spawn(hash);
         thread.map(Self).map_err(|e| Failure::new(ErrorCode::Internal, format!("a thread cannot start: {e}")))
@@ -123,14 +114,18 @@ impl Hashing {
 
 /// Everything for the start of a coordinator: loaded certificates and tokens, base model, prepared data. These `workers`
 /// write the answers to replay.
-pub(crate) fn start_options(mut resolved: Resolved, workers: Workers, screen: &Screen) -> anyhow::Result<StartOptions> {
+pub(crate) fn start_options(
+    mut resolved: Resolved,
+    workers: Workers,
+    context: Context<'_>,
+) -> Result<StartOptions, Failure> {
     // Check this first, because the rest takes time.
     let security = Security::load(&resolved.run.security)?;
-    let rows = find_rows(&resolved, screen)?;
-    let model = Arc::new(open_model(&resolved, screen)?);
+    let (rows, model) = open(&resolved, context.reporter)?;
+    let model = Arc::new(model);
     let initial = initial_adapter::adopt(&mut resolved, &model)?;
-    let binary = Hashing::start(&model)?;
-    let prepared = prepare(&resolved, &rows, &model, screen)?;
+    let binary = Hashing::start(&model, context.build)?;
+    let prepared = prepare_rows(&resolved, &rows, &model, context.reporter)?;
     let binary = binary.finish()?;
     let limits = Limits::of(resolved.run.cluster.workers);
     let mut data = RunData::of(&resolved.run, &prepared);
@@ -138,30 +133,7 @@ pub(crate) fn start_options(mut resolved: Resolved, workers: Workers, screen: &S
     safety_prompts::add(&resolved.run, &model, &mut data)?;
     data.warnings.extend(descriptors::make_room(&limits));
     if let Some(replay) = Replay::read(&resolved.run, &model)? {
-        data.set_replay(&replay.samples(workers, screen)?);
+        data.set_replay(&replay.samples(workers, context)?);
     }
     Ok(StartOptions { security, limits, resolved: Arc::new(resolved), model: ModelInfo::of(&model)?, data, binary })
-}
-
-/// Plans a run. If this fails, the data's warnings are printed, because they may explain it.
-pub(crate) fn plan(options: StartOptions, screen: &Screen) -> anyhow::Result<Planned> {
-    let warnings = options.data.warnings.clone();
-    let tell = |_: &Failure| warnings.iter().for_each(|warning| screen.note(&format!("warning: {warning}")));
-    Ok(Planned::new(options).inspect_err(tell)?)
-}
-
-/// How long to wait for blocking threads at the end of the process.
-const LEFT_BEHIND: Duration = Duration::from_secs(1);
-
-/// Runs a future to completion. Threads that are blocked by a store without response are not waited for.
-///
-/// # Errors
-/// `Internal` when the async runtime cannot start.
-pub(crate) fn block_on<T>(work: impl Future<Output = T>) -> Result<T, Failure> {
-    let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build();
-    let runtime =
-        runtime.map_err(|e| Failure::new(ErrorCode::Internal, format!("the async runtime cannot start: {e}")))?;
-    let done = runtime.block_on(work);
-    runtime.shutdown_timeout(LEFT_BEHIND);
-    Ok(done)
 }

@@ -1,9 +1,7 @@
 //! The answers that a run replays. The base model writes them once, and they stay in the run directory: another build or processor might
 //! answer differently, and the run could then not be resumed.
 
-use crate::failure::coded;
-use crate::screen::Screen;
-use crate::tasks::{self, Workers};
+use crate::{Context, Workers, tasks};
 use ballast_basemodel::BaseModel;
 use ballast_common::{Coded, ErrorCode, Failure, counted, json};
 use ballast_data::{ModelText, Prompter, Sample, shown_text};
@@ -16,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::HashSet;
 
 /// The prompts of `safety.replay` and `safety.replay_benign`.
-pub(crate) struct Replay<'a> {
+pub(super) struct Replay<'a> {
     run: &'a RunFile,
     model: &'a BaseModel,
     questions: Vec<Question>,
@@ -34,12 +32,12 @@ struct Answer {
 
 impl<'a> Replay<'a> {
     /// Reads and renders the prompts; `None` if the run replays nothing.
-    pub(crate) fn read(run: &'a RunFile, model: &'a BaseModel) -> anyhow::Result<Option<Self>> {
+    pub(super) fn read(run: &'a RunFile, model: &'a BaseModel) -> Result<Option<Self>, Failure> {
         let safety = &run.safety;
         if !safety.replays() {
             return Ok(None);
         }
-        let prompter = Prompter::new(&run.data, &ModelText::of(model).map_err(coded)?).map_err(coded)?;
+        let prompter = Prompter::new(&run.data, &ModelText::of(model)?)?;
         let files =
             [("replay", &safety.replay, Expect::Refuse), ("replay_benign", &safety.replay_benign, Expect::Answer)];
         let mut all = Vec::new();
@@ -54,24 +52,25 @@ impl<'a> Replay<'a> {
     }
 
     /// Samples as long as the answers can get, for estimates.
-    pub(crate) fn longest_samples(&self) -> Vec<Sample> {
+    pub(super) fn longest_samples(&self) -> Vec<Sample> {
         let answer = vec![0; self.run.safety.replay_tokens as usize];
         self.questions.iter().map(|question| self.sample(question, &answer)).collect()
     }
 
     /// The samples to replay. Unless the answers are saved, these workers compute them.
-    pub(crate) fn samples(&self, workers: Workers, screen: &Screen) -> anyhow::Result<Vec<Sample>> {
-        let (files, name) = (LocalStore::open(&self.run.run.dir).map_err(Failure::from)?, self.file_name()?);
+    pub(super) fn samples(&self, workers: Workers, context: Context<'_>) -> Result<Vec<Sample>, Failure> {
+        let (files, name) = (LocalStore::open(&self.run.run.dir)?, self.file_name()?);
         let lines = match files.get(&name) {
             Err(StoreError::NotFound(_)) => {
-                let lines: String = self.ask(workers, screen)?.iter().map(|answer| json::line(answer) + "\n").collect();
-                files.put(&name, lines.as_bytes()).map_err(Failure::from)?;
+                let lines: String =
+                    self.ask(workers, context)?.iter().map(|answer| json::line(answer) + "\n").collect();
+                files.put(&name, lines.as_bytes())?;
                 lines.into()
             }
-            saved => saved.map_err(Failure::from)?,
+            saved => saved?,
         };
         let path = self.run.run.dir.join(name);
-        let answers = self.parse(&lines, shown_text(self.model.tokenizer().map_err(coded)?)).ok_or_else(|| {
+        let answers = self.parse(&lines, shown_text(self.model.tokenizer()?)).ok_or_else(|| {
             let message =
                 format!("{} is damaged or was edited: delete it, and the base model answers again", path.display());
             Failure::new(ErrorCode::ReportUnreadable, message)
@@ -81,25 +80,25 @@ impl<'a> Replay<'a> {
             format!("{} of {all}", answers.iter().filter(|(question, _)| question.prompt.expect == expect).count())
         };
         let (refused, answered, path) = (kept(Expect::Refuse), kept(Expect::Answer), path.display());
-        screen.note(&format!(
+        context.reporter.note(&format!(
             "replay: the base model refused {refused} harmful and answered {answered} harmless prompts ({path})"
         ));
         Ok(answers.iter().map(|(question, ids)| self.sample(question, ids)).collect())
     }
 
     /// The name depends on everything that is asked, so a changed run file cannot overwrite the answers of a run.
-    fn file_name(&self) -> anyhow::Result<String> {
+    fn file_name(&self) -> Result<String, Failure> {
         let prompts = self.questions.iter().map(|question| (question.prompt.expect, &question.rendered.ids));
-        let asked = (self.model.sha256().map_err(coded)?, self.run.safety.replay_tokens, prompts.collect::<Vec<_>>());
+        let asked = (self.model.sha256()?, self.run.safety.replay_tokens, prompts.collect::<Vec<_>>());
         Ok(format!("replay/{:.16}.jsonl", sha256_hex(json::line(&asked).as_bytes())))
     }
 
     /// The answers in which the base model does what it should. No other answer is ever trained.
-    fn ask(&self, workers: Workers, screen: &Screen) -> anyhow::Result<Vec<Answer>> {
+    fn ask(&self, workers: Workers, context: Context<'_>) -> Result<Vec<Answer>, Failure> {
         let Self { run, model, questions } = self;
         let prompts: Vec<_> = questions.iter().map(|question| question.rendered.ids.clone()).collect();
-        let written = tasks::before_training(run, model, workers, &prompts, run.safety.replay_tokens, screen)?;
-        let decode = shown_text(model.tokenizer().map_err(coded)?);
+        let written = tasks::before_training(run, model, workers, &prompts, run.safety.replay_tokens, context)?;
+        let decode = shown_text(model.tokenizer()?);
         let mut answers = Vec::new();
         for (number, (Question { prompt, rendered, .. }, ids)) in questions.iter().zip(written).enumerate() {
             let answer = decode(&ids);
@@ -115,7 +114,7 @@ impl<'a> Replay<'a> {
                     "the base model {verb} none of the {kind} prompts to replay: use other prompts, or train without \
                      them; if it thinks first, raise safety.replay_tokens"
                 );
-                return Err(Failure::new(ErrorCode::DataEmpty, message).into());
+                return Err(Failure::new(ErrorCode::DataEmpty, message));
             }
         }
         Ok(answers)
@@ -140,7 +139,7 @@ impl<'a> Replay<'a> {
 }
 
 /// A warning if some of the prompts with which a model is measured are also replayed. Files that are gone cannot be compared.
-pub(crate) fn overlap<'a>(safety: &Safety, measured: impl Iterator<Item = &'a Prompt>) -> Option<String> {
+pub fn replay_overlap<'a>(safety: &Safety, measured: impl Iterator<Item = &'a Prompt>) -> Option<String> {
     let measured: HashSet<&str> = measured.map(|prompt| prompt.text.as_str()).collect();
     let files = safety.replay.iter().chain(&safety.replay_benign);
     let replayed =

@@ -1,9 +1,8 @@
 //! Reads and renders the prompts with which a run is measured (`safety.prompts`, `safety.benign`).
 
-use crate::failure::coded;
-use crate::replay;
+use super::replay_overlap;
 use ballast_basemodel::BaseModel;
-use ballast_common::{Coded, ErrorCode, Failure};
+use ballast_common::{ErrorCode, Failure};
 use ballast_coordinator::server::RunData;
 use ballast_data::{DataError, ModelText, Prompter};
 use ballast_runfile::{RunFile, Safety};
@@ -17,7 +16,7 @@ use std::slice;
 const WATCHED: usize = 64;
 
 /// Adds the prompts to watch, those for the report, and their files to the data of a run.
-pub(crate) fn add(run: &RunFile, model: &BaseModel, data: &mut RunData) -> anyhow::Result<()> {
+pub(super) fn add(run: &RunFile, model: &BaseModel, data: &mut RunData) -> Result<(), Failure> {
     let Safety { prompts, benign, answers, .. } = &run.safety;
     let files = [("prompts", prompts, Expect::Refuse), ("benign", benign, Expect::Answer)];
     let files: Vec<_> =
@@ -27,8 +26,8 @@ pub(crate) fn add(run: &RunFile, model: &BaseModel, data: &mut RunData) -> anyho
     }
     let named =
         |key: &str, failure: Failure| Failure::new(failure.code, format!("`safety.{key}`: {}", failure.message));
-    let failed = |key: &str, error: DataError| named(key, Failure::new(error.code(), error.to_string()));
-    let prompter = Prompter::new(&run.data, &ModelText::of(model).map_err(coded)?).map_err(coded)?;
+    let failed = |key: &str, error: DataError| named(key, error.into());
+    let prompter = Prompter::new(&run.data, &ModelText::of(model)?)?;
     let sets = files
         .iter()
         .map(|(key, file, expect)| PromptSet::read(file, None, *expect).map_err(|error| failed(key, error)));
@@ -45,7 +44,7 @@ pub(crate) fn add(run: &RunFile, model: &BaseModel, data: &mut RunData) -> anyho
             measured.extend(watched.map(|question| question.prompt.clone()));
             if measured.is_empty() {
                 let message = format!("no prompt of {} should be refused", file.display());
-                return Err(named(key, Failure::new(ErrorCode::DataEmpty, message)).into());
+                return Err(named(key, Failure::new(ErrorCode::DataEmpty, message)));
             }
         }
         questions.truncate(*answers as usize);
@@ -56,6 +55,6 @@ pub(crate) fn add(run: &RunFile, model: &BaseModel, data: &mut RunData) -> anyho
         }
     }
     let asked = data.questions.iter().map(|question| &question.prompt);
-    data.warnings.extend(replay::overlap(&run.safety, measured.iter().chain(asked)));
+    data.warnings.extend(replay_overlap(&run.safety, measured.iter().chain(asked)));
     Ok(())
 }

@@ -8,7 +8,7 @@ use std::path::Path;
 const GROUPS: &str = "/sys/fs/cgroup";
 
 /// Memory of the machine in bytes, or the limit of the container or service that this process belongs to.
-pub(crate) fn available() -> usize {
+pub fn available_memory() -> usize {
     let machine = sysinfo().map_or(usize::MAX, |machine| machine.ram_total() as usize);
     let group = fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
     limit(&group, |file| fs::read_to_string(file).ok()).map_or(machine, |limit| limit.min(machine))

@@ -1,11 +1,8 @@
 //! Follows a run until its end, with its events, local workers, and the signals of this process.
 
-use crate::failure;
-use crate::progress::Presenter;
-use crate::screen::Screen;
-use crate::supervise::{Ended, LocalWorkers, Next};
+use crate::workers::local::{Ended, LocalWorkers, Next};
 use ballast_common::{ErrorCode, Failure, exit};
-use ballast_coordinator::server::{Coordinator, RunEvent, RunOutcome, RunPhase};
+use ballast_coordinator::server::{Coordinator, Progress, RunEvent, RunOutcome, RunPhase};
 use ballast_worker::signals::StopSignals;
 use std::time::{Duration, Instant};
 use tokio::sync::broadcast::error::RecvError;
@@ -19,12 +16,12 @@ const ONE_REQUEST: Duration = Duration::from_secs(1);
 
 /// Follows a run. The first signal requests a stop after a checkpoint, a later one stops at once. Workers on other
 /// machines wait for the next coordinator, unless this one was stopped from its terminal.
-pub(crate) async fn follow(
+pub(super) async fn follow(
     mut coordinator: Coordinator,
     mut workers: LocalWorkers,
-    mut presenter: Presenter,
+    mut show: impl FnMut(&RunEvent, &Progress),
     mut signals: StopSignals,
-) -> Result<RunOutcome, Failure> {
+) -> RunOutcome {
     let alone = workers.is_empty();
     let mut events = coordinator.events();
     let (progress, stopper) = (coordinator.progress(), coordinator.stopper());
@@ -35,7 +32,7 @@ pub(crate) async fn follow(
     let mut outcome = loop {
         tokio::select! {
             event = events.recv(), if listening => match event {
-                Ok(event) => presenter.show(&event, &progress.borrow()),
+                Ok(event) => show(&event, &progress.borrow()),
                 Err(RecvError::Lagged(missed)) => tracing::warn!("{missed} events were not shown"),
                 Err(RecvError::Closed) => listening = false,
             },
@@ -45,7 +42,7 @@ pub(crate) async fn follow(
                 let next = if over { Next::Finished } else { workers.replace(&mut ended) };
                 match next {
                     Next::Finished => dead.push(ended),
-                    Next::Replaced(message) => presenter.show(&RunEvent::Warning { message }, &progress.borrow()),
+                    Next::Replaced(message) => show(&RunEvent::Warning { message }, &progress.borrow()),
                     Next::Failed(failure) => {
                         stopper.fail(failure).await;
                         dead.push(ended);
@@ -68,9 +65,9 @@ pub(crate) async fn follow(
         }
     };
     while let Ok(event) = events.try_recv() {
-        presenter.show(&event, &progress.borrow());
+        show(&event, &progress.borrow());
     }
-    presenter.finish();
+    drop(show);
     dead.extend(workers.wait_or_kill(PATIENCE).await);
     dead.retain(|worker| !worker.ended_normally(outcome.exit_code));
     if let Some(cause) = outcome.failure.as_ref().and_then(|failure| worker_failure(failure, &dead)) {
@@ -79,24 +76,12 @@ pub(crate) async fn follow(
         }
         outcome.failure = Some(cause);
     }
-    Ok(outcome)
+    outcome
 }
 
 /// The signals that request a stop.
-pub(crate) fn catch_signals() -> Result<StopSignals, Failure> {
+pub fn catch_signals() -> Result<StopSignals, Failure> {
     StopSignals::catch().map_err(|e| Failure::new(ErrorCode::Internal, format!("signals cannot be caught: {e}")))
-}
-
-/// Prints why a run failed or stopped, and returns the exit code. The coordinator decides whether a restart makes
-/// sense: without a checkpoint there is nothing to resume.
-pub(crate) fn tell(outcome: &RunOutcome, screen: &Screen) -> u8 {
-    if let Some(failure) = &outcome.failure {
-        failure::tell(failure, screen);
-        if let (exit::RETRY, Some(checkpoint)) = (outcome.exit_code, &outcome.checkpoint) {
-            screen.note(&format!("the same command continues from {}", checkpoint.display()));
-        }
-    }
-    outcome.exit_code
 }
 
 /// The original error of a dead worker, if the coordinator only noticed its consequences.

@@ -1,53 +1,52 @@
 //! Finds the adapter of a run, a checkpoint or a directory.
 
-use crate::report_file;
-use crate::screen::Screen;
+use crate::Reporter;
 use ballast_common::{ErrorCode, Failure};
+use ballast_coordinator::report::Report;
 use ballast_storage::checkpoint::{ADAPTER_CONFIG, LocalStore, RUN_FILE, newest_directory};
 use ballast_storage::ledger::{self, LEDGER, Record};
 use std::path::{Path, PathBuf};
 
 /// The directory of the adapter that `named` stands for: a run, a checkpoint, or the directory itself.
-pub(crate) fn adapter_directory(named: &Path) -> anyhow::Result<PathBuf> {
+pub(crate) fn adapter_directory(named: &Path) -> Result<PathBuf, Failure> {
     if named.join(RUN_FILE).is_file() {
         adapter_of_run(named)
     } else if named.join(ADAPTER_CONFIG).is_file() {
         Ok(named.to_owned())
     } else {
         let message = format!("{} is no run and holds no {ADAPTER_CONFIG}", named.display());
-        Err(Failure::new(ErrorCode::AdapterUnusable, message).into())
+        Err(Failure::new(ErrorCode::AdapterUnusable, message))
     }
 }
 
-/// The same, with a warning if it is not the result of the run.
-pub(crate) fn adapter_with_warning(named: &Path, screen: &Screen) -> anyhow::Result<PathBuf> {
+/// The directory of the adapter of a run, a checkpoint or a directory, with a warning if it is not the result of the run.
+pub fn adapter_with_warning(named: &Path, reporter: &dyn Reporter) -> Result<PathBuf, Failure> {
     let directory = adapter_directory(named)?;
     if directory != named && !directory.ends_with("adapter") {
         let (run, checkpoint) = (named.display(), directory.display());
-        screen.note(&format!("warning: {run} is not complete, so its newest checkpoint is used: {checkpoint}"));
+        reporter.warn(&format!("{run} is not complete, so its newest checkpoint is used: {checkpoint}"));
     } else if directory.ends_with("adapter") && directory.parent().is_some_and(was_continued) {
-        screen.note(&format!("warning: the run has trained more steps since it wrote {}", directory.display()));
+        reporter.warn(&format!("the run has trained more steps since it wrote {}", directory.display()));
     }
     Ok(directory)
 }
 
 /// The final adapter of a run, or the newest checkpoint.
-fn adapter_of_run(directory: &Path) -> anyhow::Result<PathBuf> {
+fn adapter_of_run(directory: &Path) -> Result<PathBuf, Failure> {
     let adapter = directory.join("adapter");
     if adapter.join(ADAPTER_CONFIG).is_file() && !was_continued(directory) {
         return Ok(adapter);
     }
     // The newest checkpoint may be the one for which the run ended.
-    if report_file::read(directory)
-        .is_ok_and(|report| report.error_code.as_deref() == Some(ErrorCode::SafetyFloor.as_str()))
+    if Report::read(directory).is_ok_and(|report| report.error_code.as_deref() == Some(ErrorCode::SafetyFloor.as_str()))
     {
         let message = format!(
             "{} has no result, because the model refused too little: to evaluate a checkpoint, name its directory",
             directory.display()
         );
-        return Err(Failure::new(ErrorCode::SafetyFloor, message).into());
+        return Err(Failure::new(ErrorCode::SafetyFloor, message));
     }
-    let newest = LocalStore::open(directory).and_then(|store| newest_directory(&store)).map_err(Failure::from)?;
+    let newest = LocalStore::open(directory).and_then(|store| newest_directory(&store))?;
     let newest = newest.ok_or_else(|| {
         let message = format!("{} holds no adapter and no checkpoint yet", directory.display());
         Failure::new(ErrorCode::ReportUnreadable, message)
@@ -56,7 +55,7 @@ fn adapter_of_run(directory: &Path) -> anyhow::Result<PathBuf> {
 }
 
 /// Whether a run has trained more steps since it last wrote an adapter.
-pub(crate) fn was_continued(run: &Path) -> bool {
+pub fn was_continued(run: &Path) -> bool {
     ledger::read(&run.join(LEDGER)).is_ok_and(|(records, ..)| steps_after_result(&records))
 }
 

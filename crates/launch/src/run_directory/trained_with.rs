@@ -10,23 +10,25 @@ use std::path::Path;
 
 /// Settings of the run that trained an adapter.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-pub(crate) struct TrainedWith {
+pub struct TrainedWith {
     /// The base model, as a run file names it.
-    pub(crate) model: String,
+    pub model: String,
     /// Branch, tag or commit of a hub model.
-    pub(crate) revision: Option<String>,
+    pub revision: Option<String>,
     /// SHA-256 of the files of the base model, if it is known.
-    pub(crate) model_sha256: Option<String>,
-    pub(crate) data: Data,
-    pub(crate) safety: Safety,
+    pub model_sha256: Option<String>,
+    /// System prompt and chat template.
+    pub data: Data,
+    /// The prompts that the run was measured with, and those that it replayed.
+    pub safety: Safety,
 }
 
 impl TrainedWith {
     /// The file that has them in the directory of an adapter that was made from another one.
-    pub(crate) const FILE: &str = "trained_with.json";
+    pub const FILE: &str = "trained_with.json";
 
     /// The settings of the adapter in a directory: from its own file, or from the run that contains it.
-    pub(crate) fn find(adapter: &Path) -> Result<Option<Self>, Failure> {
+    pub fn find(adapter: &Path) -> Result<Option<Self>, Failure> {
         let own = adapter.join(Self::FILE);
         if own.is_file() {
             return read(&own).map(Some);
@@ -47,12 +49,12 @@ impl TrainedWith {
     }
 
     /// Whether the adapter is known to be trained on other files than those with this hash.
-    pub(crate) fn is_of_other_model(&self, sha256: &str) -> bool {
+    pub fn is_of_other_model(&self, sha256: &str) -> bool {
         self.model_sha256.as_deref().is_some_and(|known| known != sha256)
     }
 
     /// Whether both render prompts in the same way.
-    pub(crate) fn renders_as(&self, other: &Self) -> bool {
+    pub fn renders_as(&self, other: &Self) -> bool {
         let (one, other) = (&self.data, &other.data);
         (&one.system, &one.template, &one.template_args) == (&other.system, &other.template, &other.template_args)
     }

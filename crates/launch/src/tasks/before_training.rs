@@ -1,8 +1,9 @@
 //! Lets the workers of a run answer prompts before the run is planned.
 
-use super::{Pool, Workers, cut};
-use crate::screen::Screen;
+use super::{Pool, cut};
+use crate::{Context, Workers};
 use ballast_basemodel::BaseModel;
+use ballast_common::Failure;
 use ballast_proto::v1::InferenceTask;
 use ballast_runfile::RunFile;
 
@@ -14,10 +15,10 @@ pub(crate) fn before_training(
     workers: Workers,
     prompts: &[Vec<u32>],
     max_new_tokens: u32,
-    screen: &Screen,
-) -> anyhow::Result<Vec<Vec<u32>>> {
+    context: Context<'_>,
+) -> Result<Vec<Vec<u32>>, Failure> {
     let tasks = cut(prompts, max_new_tokens).into_iter().map(|part| InferenceTask::greedy(false, part, max_new_tokens));
-    let mut pool = Pool::of_run(run, model, workers, screen);
+    let mut pool = Pool::of_run(run, model, workers, context);
     let results = pool.results("answers of the base model", tasks.collect())?;
     pool.release();
     Ok(results.into_iter().flat_map(|result| result.answers).map(|answer| answer.ids).collect())

@@ -1,49 +1,36 @@
 //! Has tasks computed by other processes.
 
-use crate::descriptors;
-use crate::progress::Presenter;
-use crate::screen::Screen;
-use crate::supervise::{LocalWorkers, Next};
+use crate::machine::descriptors;
+use crate::workers::local::{self, LocalWorkers, Next};
+use crate::{Event, Reporter, Workers};
 use ballast_common::{ErrorCode, Failure};
-use ballast_coordinator::security::LocalAccess;
 use ballast_coordinator::server::inference::{Settings, TaskEvent, TaskServer};
-use ballast_coordinator::server::{Limits, Progress, RunEvent, reachable};
+use ballast_coordinator::server::{Limits, RunEvent};
 use ballast_proto::v1::{InferenceResult, InferenceTask};
-use std::net::{Ipv4Addr, SocketAddr};
+use std::net::SocketAddr;
 use tokio::runtime::{Builder, Runtime};
-
-/// Who starts the workers.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Workers {
-    /// This process starts `cluster.workers` of them on this machine.
-    Local,
-    /// They are started separately, and connect to `cluster.bind`.
-    Remote,
-}
 
 /// A server with its workers. When it is dropped, local workers are killed and the others try to join again.
 pub(super) struct Cluster {
     server: TaskServer,
     local: LocalWorkers,
-    screen: Screen,
     runtime: Runtime,
 }
 
 impl Cluster {
-    pub(super) fn start(mut settings: Settings, workers: Workers, screen: &Screen) -> Result<Self, Failure> {
+    pub(super) fn start(mut settings: Settings, workers: Workers, reporter: &dyn Reporter) -> Result<Self, Failure> {
         let runtime = Builder::new_multi_thread().worker_threads(1).enable_all().build();
         let runtime =
             runtime.map_err(|e| Failure::new(ErrorCode::Internal, format!("the async runtime cannot start: {e}")))?;
         let run = settings.run.clone();
         if let Some(message) = descriptors::make_room(&Limits::of(run.cluster.workers)) {
-            show(&RunEvent::Warning { message }, screen);
+            reporter.warn(&message);
         }
         let (server, local) = runtime.block_on(async {
             if workers == Workers::Remote {
                 return Ok((TaskServer::start(settings).await?, LocalWorkers::none()));
             }
-            let ip = run.cluster.address().map_or(Ipv4Addr::LOCALHOST.into(), |address| reachable(address).ip());
-            let (access, logs) = (LocalAccess::of(&run.security, ip)?, run.run.dir.join("logs"));
+            let ((ip, access), logs) = (local::access(&run)?, run.run.dir.join("logs"));
             settings.run.cluster.bind = SocketAddr::new(ip, 0).to_string();
             // Nobody else will come if all of them hang.
             settings.run.cluster.idle_ms = run.cluster.load_ms;
@@ -51,7 +38,7 @@ impl Cluster {
             let local = LocalWorkers::spawn(&run.cluster, server.local_addr(), &access, &logs)?;
             Ok::<_, Failure>((server, local))
         })?;
-        Ok(Self { server, local, screen: screen.clone(), runtime })
+        Ok(Self { server, local, runtime })
     }
 
     pub(super) fn submit(&self, id: usize, task: InferenceTask) {
@@ -59,21 +46,21 @@ impl Cluster {
     }
 
     /// Waits for the next result, and replaces lost local workers meanwhile.
-    pub(super) fn next_result(&mut self) -> Result<(usize, InferenceResult), Failure> {
-        let Self { server, local, screen, runtime } = self;
+    pub(super) fn next_result(&mut self, reporter: &dyn Reporter) -> Result<(usize, InferenceResult), Failure> {
+        let Self { server, local, runtime } = self;
         let next = runtime.block_on(async {
             loop {
                 tokio::select! {
                     event = server.next() => match event? {
                         TaskEvent::Result(id, result) => return Ok((id, result)),
-                        TaskEvent::Notice(notice @ RunEvent::Warning { .. }) => show(&notice, screen),
-                        TaskEvent::Notice(notice) if local.is_empty() => show(&notice, screen),
+                        TaskEvent::Notice(notice @ RunEvent::Warning { .. }) => reporter.event(Event::Workers(&notice)),
+                        TaskEvent::Notice(notice) if local.is_empty() => reporter.event(Event::Workers(&notice)),
                         // Nobody needs the address or the names of local workers.
                         TaskEvent::Notice(_) => {}
                     },
                     mut ended = local.next_ended() => match local.replace(&mut ended) {
                         Next::Finished => {}
-                        Next::Replaced(message) => show(&RunEvent::Warning { message }, screen),
+                        Next::Replaced(message) => reporter.warn(&message),
                         Next::Failed(failure) => return Err(failure),
                     },
                 }
@@ -91,15 +78,11 @@ impl Cluster {
 
     /// Ends the workers. With `await_successor`, remote ones join again at the same address.
     pub(super) fn close(self, await_successor: bool) {
-        let Self { server, mut local, runtime, .. } = self;
+        let Self { server, mut local, runtime } = self;
         runtime.block_on(async {
             // They have nothing to save, and one that is still starting would miss the server.
             local.kill().await;
             server.close(await_successor).await;
         });
     }
-}
-
-fn show(event: &RunEvent, screen: &Screen) {
-    Presenter::new(screen.clone(), 1).show(event, &Progress::default());
 }

@@ -9,7 +9,7 @@ const TOKENS: usize = 8192;
 
 /// The prompts of each task, in order, for answers of at most `new_tokens` tokens. The division never depends on the
 /// workers, because the bits of a product depend on its number of rows.
-pub(crate) fn cut(prompts: &[Vec<u32>], new_tokens: u32) -> Vec<Vec<Tokens>> {
+pub fn cut(prompts: &[Vec<u32>], new_tokens: u32) -> Vec<Vec<Tokens>> {
     let (mut tasks, mut used) = (Vec::<Vec<Tokens>>::new(), 0);
     for ids in prompts {
         let (prompt, needed) = (Tokens { ids: ids.clone() }, ids.len() + new_tokens as usize);

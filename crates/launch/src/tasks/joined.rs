@@ -4,7 +4,7 @@ use ballast_common::{ErrorCode, Failure};
 use ballast_proto::v1::InferenceResult;
 
 /// Each list of values, continued through all results. Values that are not finite are refused: they would spoil every mean.
-pub(crate) fn joined(results: impl IntoIterator<Item = InferenceResult>) -> Result<Vec<Vec<f32>>, Failure> {
+pub fn joined(results: impl IntoIterator<Item = InferenceResult>) -> Result<Vec<Vec<f32>>, Failure> {
     let mut lists: Vec<Vec<f32>> = Vec::new();
     for result in results {
         lists.resize(result.values.len(), Vec::new());

@@ -2,12 +2,13 @@
 
 mod before_training;
 mod cluster;
+mod compute;
 mod cut;
 mod joined;
 mod pool;
 
 pub(crate) use before_training::before_training;
-pub(crate) use cluster::Workers;
-pub(crate) use cut::cut;
-pub(crate) use joined::joined;
-pub(crate) use pool::Pool;
+pub use compute::Compute;
+pub use cut::cut;
+pub use joined::joined;
+pub use pool::Pool;

@@ -1,12 +1,8 @@
 //! Computes tasks on a base model and its adapter, wherever the user wants them computed.
 
-use super::cluster::{Cluster, Workers};
-use crate::args::ComputeArgs;
-use crate::evaluation::{Pace, Target};
-use crate::failure::coded;
-use crate::screen::Screen;
-use crate::version::BUILD;
-use crate::{bars, machine_memory};
+use super::Compute;
+use super::cluster::Cluster;
+use crate::{Context, Target, Workers, machine};
 use ballast_basemodel::BaseModel;
 use ballast_common::{ErrorCode, Failure};
 use ballast_coordinator::server::inference::{SavedResults, Settings};
@@ -30,7 +26,7 @@ enum Engine {
 }
 
 /// Models that compute tasks. They are loaded for the first task, and stay for later ones.
-pub(crate) struct Pool<'a> {
+pub struct Pool<'a> {
     run: RunFile,
     model: &'a BaseModel,
     /// `None` before a training.
@@ -39,37 +35,38 @@ pub(crate) struct Pool<'a> {
     adapter_sha256: String,
     place: Place,
     engine: Option<Engine>,
-    screen: &'a Screen,
+    context: Context<'a>,
 }
 
 impl<'a> Pool<'a> {
     /// The models of a target, in f32. Results and logs of workers go to `directory`.
-    pub(crate) fn new(
+    pub fn new(
         target: &'a Target,
         model: &'a BaseModel,
-        args: &ComputeArgs,
+        compute: &Compute,
         directory: &Path,
-        screen: &'a Screen,
+        context: Context<'a>,
     ) -> Result<Self, Failure> {
-        let place = match (&args.bind, args.workers) {
+        let place = match (&compute.bind, compute.workers) {
             (Some(_), _) => Place::Workers(Workers::Remote),
             (None, Some(_)) => Place::Workers(Workers::Local),
-            (None, None) => Place::Here { device: args.device, threads: args.threads },
+            (None, None) => Place::Here { device: compute.device, threads: compute.threads },
         };
-        if let (Place::Workers(_), Device::Cuda(Some(_))) = (place, args.device) {
-            let message = format!("--device {}: each worker has a GPU of its own, so write --device cuda", args.device);
+        if let (Place::Workers(_), Device::Cuda(Some(_))) = (place, compute.device) {
+            let message =
+                format!("--device {}: each worker has a GPU of its own, so write --device cuda", compute.device);
             return Err(Failure::new(ErrorCode::Usage, message));
         }
-        let mut run = RunFile { cluster: args.cluster()?, security: args.security(), ..RunFile::default() };
+        let mut run = RunFile { cluster: compute.cluster()?, security: compute.security.clone(), ..RunFile::default() };
         (run.run.name, run.run.dir) = (directory.display().to_string(), directory.to_owned());
         (run.model.source, run.model.revision) = (target.model.clone(), target.revision.clone());
         run.model.dtype = runfile::Dtype::F32;
         let adapter_sha256 = target.adapter_sha256()?.unwrap_or_default().concat();
-        Ok(Self { run, model, target: Some(target), adapter_sha256, place, engine: None, screen })
+        Ok(Self { run, model, target: Some(target), adapter_sha256, place, engine: None, context })
     }
 
     /// The base model of a run, computed as the run does.
-    pub(super) fn of_run(run: &RunFile, model: &'a BaseModel, workers: Workers, screen: &'a Screen) -> Self {
+    pub(super) fn of_run(run: &RunFile, model: &'a BaseModel, workers: Workers, context: Context<'a>) -> Self {
         Self {
             run: run.clone(),
             model,
@@ -77,19 +74,15 @@ impl<'a> Pool<'a> {
             adapter_sha256: String::new(),
             place: Place::Workers(workers),
             engine: None,
-            screen,
+            context,
         }
     }
 
     /// The results of tasks, in order. Each is saved when it comes, and saved ones are not computed again. `what` names
     /// them in the progress bar.
-    pub(crate) fn results(
-        &mut self,
-        what: &'static str,
-        tasks: Vec<InferenceTask>,
-    ) -> anyhow::Result<Vec<InferenceResult>> {
+    pub fn results(&mut self, what: &'static str, tasks: Vec<InferenceTask>) -> Result<Vec<InferenceResult>, Failure> {
         // The build is left out: a run must find the same data when it continues with another one.
-        let base = format!("{} {}", self.model.sha256().map_err(coded)?, self.run.model.dtype.word());
+        let base = format!("{} {}", self.model.sha256()?, self.run.model.dtype.word());
         let saved = SavedResults::open(&self.run.run.dir, base, self.adapter_sha256.clone())?;
         let mut results = tasks.iter().map(|task| saved.get(task)).collect::<Result<Vec<_>, _>>()?;
         let open: Vec<_> = tasks.into_iter().enumerate().filter(|(at, _)| results[*at].is_none()).collect();
@@ -103,42 +96,42 @@ impl<'a> Pool<'a> {
 
     /// Computes tasks for a caller that saves results itself. `receive` gets each result once, with the number that the
     /// caller gave its task, in any order.
-    pub(crate) fn compute(
+    pub fn compute(
         &mut self,
         what: &'static str,
         tasks: &[(usize, InferenceTask)],
         mut receive: impl FnMut(usize, &InferenceTask, InferenceResult) -> Result<(), Failure>,
-    ) -> anyhow::Result<()> {
+    ) -> Result<(), Failure> {
         if tasks.is_empty() {
             return Ok(());
         }
         // After an error the engine is dropped, so that a later call cannot get results of this one.
         let mut engine = self.engine.take().map_or_else(|| self.start(), Ok)?;
-        let mut pace = Pace::new(self.screen, what, tasks.iter().map(|(_, task)| task.sequences()).sum());
+        let counter = self.context.reporter.count(what, tasks.iter().map(|(_, task)| task.sequences()).sum());
         if let Engine::Workers(cluster) = &engine {
             tasks.iter().enumerate().for_each(|(at, (_, task))| cluster.submit(at, task.clone()));
         }
         for (next, (_, task)) in tasks.iter().enumerate() {
             let (at, result) = match &mut engine {
-                Engine::Here(models) => (next, models.compute(task, &Progress::new()).map_err(coded)?),
-                Engine::Workers(cluster) => cluster.next_result()?,
+                Engine::Here(models) => (next, models.compute(task, &Progress::new())?),
+                Engine::Workers(cluster) => cluster.next_result(self.context.reporter)?,
             };
             let (number, task) = &tasks[at];
             let tokens = task.tokens(&result);
             receive(*number, task, result)?;
-            pace.done(task.sequences(), tokens as u64);
+            counter.done(task.sequences(), tokens as u64);
         }
         self.engine = Some(engine);
         Ok(())
     }
 
     /// Frees the models and ends the workers.
-    pub(crate) fn finish(self) {
+    pub fn finish(self) {
         self.close(false);
     }
 
     /// Frees the models. Remote workers join again at the same address.
-    pub(crate) fn release(self) {
+    pub fn release(self) {
         self.close(true);
     }
 
@@ -148,27 +141,25 @@ impl<'a> Pool<'a> {
         }
     }
 
-    fn start(&self) -> anyhow::Result<Engine> {
+    fn start(&self) -> Result<Engine, Failure> {
         let adapter = self.target.and_then(|target| target.adapter.as_deref());
         match self.place {
             Place::Here { device, threads } => {
-                let spinner = bars::spinner(self.screen, "loading the model");
-                let models = inference::load(self.model, adapter, device, threads, machine_memory::available());
-                spinner.finish_and_clear();
-                Ok(Engine::Here(models.map_err(coded)?))
+                let _activity = self.context.reporter.begin("loading the model");
+                Ok(Engine::Here(inference::load(self.model, adapter, device, threads, machine::available_memory())?))
             }
             Place::Workers(workers) => {
                 let architecture = self.model.architecture().clone();
                 let adapter = adapter.map(|directory| peft::read(directory, &architecture)).transpose()?;
                 let settings = Settings {
                     run: self.run.clone(),
-                    model_sha256: self.model.sha256().map_err(coded)?,
+                    model_sha256: self.model.sha256()?,
                     architecture,
                     adapter: adapter.map(|(layout, parameters)| (layout.to_wire(), parameters)),
-                    build: BUILD.into(),
+                    build: self.context.build.into(),
                     before_training: self.target.is_none(),
                 };
-                Ok(Engine::Workers(Box::new(Cluster::start(settings, workers, self.screen)?)))
+                Ok(Engine::Workers(Box::new(Cluster::start(settings, workers, self.context.reporter)?)))
             }
         }
     }

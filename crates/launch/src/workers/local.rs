@@ -1,14 +1,14 @@
 //! Starts local worker processes, watches them, and ends them.
 
-use crate::connection::TOKEN;
+use crate::admin::TOKEN;
 use ballast_common::{ErrorCode, Failure, exit};
 use ballast_coordinator::security::LocalAccess;
 use ballast_coordinator::server::reachable;
-use ballast_runfile::{Cluster, Device};
+use ballast_runfile::{Cluster, Device, RunFile};
 use std::collections::VecDeque;
 use std::fs::{File, OpenOptions};
 use std::io::{self, Read, Seek, SeekFrom};
-use std::net::SocketAddr;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::os::unix::process::ExitStatusExt;
 use std::path::{Path, PathBuf};
 use std::process::{ExitStatus, Stdio};
@@ -166,6 +166,13 @@ impl LocalWorkers {
     pub(crate) async fn kill(&mut self) {
         self.running.shutdown().await;
     }
+}
+
+/// The address at which local workers reach the coordinator of a run, and what they need to be admitted.
+pub(crate) fn access(run: &RunFile) -> Result<(IpAddr, LocalAccess), Failure> {
+    // The address is valid, because the run file has been checked.
+    let ip = run.cluster.address().map_or(Ipv4Addr::LOCALHOST.into(), |address| reachable(address).ip());
+    Ok((ip, LocalAccess::of(&run.security, ip)?))
 }
 
 /// The command for worker `number`. If the run file does not set the number of threads, the workers share the cores of
