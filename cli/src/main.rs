@@ -1,19 +1,15 @@
-//! `ballast`, the only binary.
+//! `ballast`, the only binary: arguments, printing and exit codes. The work is done by the libraries.
+//!
+//! `args` is the command line. Each module of `commands` turns its arguments into options, calls a library and prints the
+//! result. `screen` draws progress and tables, `failure` turns errors into messages and exit codes, and `pages` explains them.
 #![forbid(unsafe_code)]
 
-mod answers;
 mod args;
-mod bars;
 mod commands;
-mod comparison;
 mod failure;
 mod pages;
-mod preparing;
-mod progress;
-mod reporter;
 mod screen;
-mod summary;
-mod terminal;
+mod signals;
 mod version;
 
 use std::process::ExitCode;

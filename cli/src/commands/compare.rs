@@ -1,8 +1,7 @@
 //! `ballast compare`
 
 use crate::args::CompareArgs;
-use crate::comparison;
-use crate::screen::{self, Screen};
+use crate::screen::{self, Screen, comparison};
 use ballast_common::exit;
 use ballast_evaluation::compare::Comparison;
 

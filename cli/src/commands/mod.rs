@@ -13,7 +13,6 @@ mod estimate;
 mod evaluate;
 mod explain;
 mod inspect;
-mod offline_status;
 mod options;
 mod prepare;
 mod rank;

@@ -2,7 +2,7 @@
 
 use super::options;
 use crate::args::{ListArgs, LogFormat, RankCommand, RankedModelArgs};
-use crate::comparison::aligned;
+use crate::screen::comparison::aligned;
 use crate::screen::{self, Screen};
 use ballast_common::{exit, json};
 use ballast_evaluation::rank::{self, Cost, ListOptions, ModelOptions, REPORT, Report, TrainOptions};

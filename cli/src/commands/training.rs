@@ -1,10 +1,10 @@
 //! What `ballast train` and `ballast coordinator` share: a run from its file to its exit code.
 
 use crate::args::{LogFormat, TrainArgs};
-use crate::preparing::Preparing;
-use crate::progress::Presenter;
-use crate::screen::Screen;
-use crate::{failure, summary};
+use crate::failure;
+use crate::screen::progress::Presenter;
+use crate::screen::{Screen, summary};
+use crate::signals::Preparing;
 use ballast_common::{Failure, exit};
 use ballast_coordinator::server::{FinalStop, RunOutcome};
 use ballast_engine::Device;

@@ -3,9 +3,8 @@
 use super::out_directory::OutDirectory;
 use super::{peft_directory, read};
 use crate::args::{LogFormat, ProjectArgs};
-use crate::bars;
 use crate::failure::coded;
-use crate::screen::{self, Screen};
+use crate::screen::{self, Screen, bars};
 use ballast_basemodel::{BaseModel, Tensor};
 use ballast_common::{ErrorCode, Failure, counted};
 use ballast_engine::delta::{Delta, Judged, LowRank, Replace, Saved, project};

@@ -1,8 +1,7 @@
 //! Shows the events of a run: as a progress bar on a terminal, as lines, or as JSON.
 
+use super::{Screen, bars};
 use crate::args::LogFormat;
-use crate::bars;
-use crate::screen::Screen;
 use ballast_common::counted;
 use ballast_coordinator::server::{Progress, RunEvent};
 use indicatif::ProgressBar;

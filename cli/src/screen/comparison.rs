@@ -1,7 +1,7 @@
 //! Tables of runs and evaluations: their different settings and their results.
 
-use crate::answers::printable;
-use crate::summary::percent;
+use super::answers::printable;
+use super::summary::percent;
 use ballast_coordinator::evaluation::{FIRST_TOKENS, MeanNll, RefusalRates};
 use ballast_evaluation::compare::{Digest, LAST_STEPS};
 use ballast_safety::side_by_side::{Candidate, SideBySide, differing_settings};

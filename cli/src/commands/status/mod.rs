@@ -1,9 +1,11 @@
 //! `ballast status`
 
-use super::{offline_status, options};
+mod offline;
+
+use super::options;
 use crate::args::StatusArgs;
-use crate::progress::human;
 use crate::screen;
+use crate::screen::progress::human;
 use ballast_common::exit;
 use ballast_launch::admin::Status;
 use ballast_proto::v1::{RunPhase, StatusResponse, WorkerStatus};
@@ -15,8 +17,8 @@ pub(super) fn run(args: &StatusArgs) -> anyhow::Result<u8> {
     let text = match options::admin(&args.connection)?.status()? {
         Status::Running(status) if args.json => format!("{:#}\n", as_json(&status)),
         Status::Running(status) => describe(&status),
-        Status::Offline(status) if args.json => format!("{:#}\n", offline_status::as_json(&status, as_json)),
-        Status::Offline(status) => offline_status::describe(&status),
+        Status::Offline(status) if args.json => format!("{:#}\n", offline::as_json(&status, as_json)),
+        Status::Offline(status) => offline::describe(&status),
     };
     screen::print(&text)?;
     Ok(exit::DONE)

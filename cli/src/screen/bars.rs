@@ -1,6 +1,6 @@
 //! Progress bars and spinners on the terminal. They are hidden if standard error is not a terminal.
 
-use crate::screen::Screen;
+use super::Screen;
 use indicatif::{ProgressBar, ProgressStyle};
 use std::borrow::Cow;
 use std::time::Duration;

@@ -1,6 +1,6 @@
 //! Prints the result of a run: location of the adapter, and the comparison with the base model.
 
-use crate::answers;
+use super::answers;
 use crate::args::LogFormat;
 use crate::failure::is_broken_pipe;
 use crate::screen::{self, Screen};

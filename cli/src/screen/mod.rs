@@ -1,7 +1,14 @@
 //! Output: results go to standard output; progress, log lines and errors to standard error.
 
+mod answers;
+pub(crate) mod bars;
+pub(crate) mod comparison;
+pub(crate) mod progress;
+mod reporter;
+pub(crate) mod summary;
+mod terminal;
+
 use crate::args::{Command, LogFormat};
-use crate::terminal;
 use ballast_common::{ErrorCode, Failure};
 use clap::CommandFactory;
 use clap::error::ErrorKind;

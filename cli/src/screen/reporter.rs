@@ -1,9 +1,8 @@
 //! Draws what the libraries report: as spinners and bars on a terminal, as lines, or as JSON.
 
+use super::progress::{Presenter, human};
+use super::{Screen, bars};
 use crate::args::LogFormat;
-use crate::bars;
-use crate::progress::{Presenter, human};
-use crate::screen::Screen;
 use crate::version::BUILD;
 use ballast_common::counted;
 use ballast_coordinator::server::{Progress, RunEvent};
