@@ -13,7 +13,7 @@ mod contract_errors;
 mod decoding;
 mod device;
 pub(crate) mod distances;
-mod exact;
+mod fixed;
 pub(crate) mod frozen;
 mod gated;
 mod head;
@@ -183,7 +183,7 @@ fn check_one_of<B: Backend>(
 
 /// Checks fixed-point operations, which must be exact.
 pub fn check_fixed_point<B: Backend>(backend: &B) {
-    exact::check(backend);
+    fixed::check(backend);
 }
 
 /// Checks that frozen weights give the same results in every form.

@@ -4,6 +4,9 @@
 //! ([`Footprint`]) and are allocated and freed as there. All values are zero.
 
 mod backend;
+mod buffers;
+mod operations;
+mod weights;
 
 use crate::KernelError;
 use crate::contract::Result;

@@ -1,9 +1,6 @@
 //! Implements the backend traits: allocates the buffers of each operation, and computes nothing.
 
-mod buffers;
 mod decoding;
-mod frozen_weights;
-mod layers;
 mod optimization;
 
 use crate::contract::{Backend, Result};
