@@ -5,7 +5,7 @@
 //! argument names the instruction set to measure, as `train.isa` does.
 
 use ballast_kernels::cpu::{CpuBackend, Isa};
-use ballast_kernels::{Buffers, FrozenWeights, Head, KernelError, Layers, Storage, Target};
+use ballast_kernels::{Buffers, FrozenWeights, Head, HeadOps, KernelError, LinearOps, Storage, Target};
 use std::time::Instant;
 
 /// Rows of activations: a micro-batch.

@@ -7,8 +7,9 @@
 
 use ballast_kernels::cpu::{CpuBackend, Isa};
 use ballast_kernels::{
-    AdamW, AttentionShape, Backend, Bucket, Buffers, Decoding, Direction, Dropout, FrozenWeights, GatedActivation,
-    Head, KernelError, Layers, LoraPath, NormKind, Optimization, PackedLayout, Philox, Segment, Storage, Target,
+    AdamW, AttentionBackwardOps, AttentionOps, AttentionShape, Backend, Bucket, Buffers, Decoding, Direction, Dropout,
+    FixedPointOps, FrozenWeights, GatedActivation, GatedOps, Head, HeadOps, KernelError, LinearOps, LoraPath, NormKind,
+    NormOps, OptimizerOps, PackedLayout, Philox, RotaryOps, RowOps, Segment, Storage, Target,
 };
 use std::time::Instant;
 

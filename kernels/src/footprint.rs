@@ -1,13 +1,27 @@
 //! Memory use of a backend's buffers and operations, without a device.
 
-use crate::{AttentionShape, Storage};
+use crate::{
+    AttentionBackwardScratch, AttentionScratch, DistanceScratch, HeadScratch, LinearScratch, RowScratch, Storage,
+};
 use std::fmt::Debug;
 
-/// Sizes of a backend's buffers. Each backend implements this next to the code that allocates them.
+/// Sizes of a backend's buffers. The scratch memory of operations is in the traits that it combines, which each backend implements next to
+/// the code that allocates it.
 ///
 /// All sizes are in bytes. For the scratch memory of an operation, methods return the buffers that exist at the moment of its highest
 /// memory use.
-pub trait Footprint: Debug + Send + Sync + 'static {
+pub trait Footprint:
+    LinearScratch
+    + AttentionScratch
+    + AttentionBackwardScratch
+    + RowScratch
+    + HeadScratch
+    + DistanceScratch
+    + Debug
+    + Send
+    + Sync
+    + 'static
+{
     /// Bytes per element of activations.
     fn storage(&self) -> usize;
 
@@ -39,34 +53,6 @@ pub trait Footprint: Debug + Send + Sync + 'static {
 
     /// Tables that exact sums keep for the segments of a vector of `elements` elements.
     fn segments(&self, elements: usize, segments: usize) -> usize;
-
-    /// Scratch memory of [`crate::Layers::linear`]; rank 0 means no low-rank path.
-    fn linear(&self, path: &LowRank) -> Vec<usize>;
-
-    /// Scratch memory of [`crate::Layers::linear_backward`], likewise.
-    fn linear_backward(&self, path: &LowRank) -> Vec<usize>;
-
-    /// Scratch memory of [`crate::Layers::attention`] for one sequence of `tokens` tokens. Several sequences with as many tokens never
-    /// take more.
-    fn attention(&self, tokens: usize, shape: &AttentionShape) -> Vec<usize>;
-
-    /// Scratch memory of [`crate::Layers::attention_backward`], likewise.
-    fn attention_backward(&self, tokens: usize, shape: &AttentionShape) -> Vec<usize>;
-
-    /// Additional memory of [`crate::Layers::attention_backward`] if sequences share a prefix: the gradients of its keys and values, with
-    /// `elements` elements in all. `None` if the backend does not support shared prefixes ([`crate::Backend::shares_prefixes`]).
-    fn prefix_gradients(&self, _elements: usize) -> Option<usize> {
-        None
-    }
-
-    /// Scratch memory of [`crate::Layers::scatter_rows`] to a matrix with `rows` rows.
-    fn scatter_rows(&self, rows: usize) -> Vec<usize>;
-
-    /// Scratch memory of [`crate::Layers::linear_cross_entropy`] with the gradient of `rows` hidden states of `hidden` elements.
-    fn cross_entropy(&self, rows: usize, vocab: usize, hidden: usize) -> Vec<usize>;
-
-    /// Scratch memory of [`crate::Layers::linear_divergence`] and of [`crate::Layers::linear_emd`], likewise; `capped` if the head has a softcap.
-    fn distances(&self, rows: usize, vocab: usize, hidden: usize, capped: bool) -> Vec<usize>;
 }
 
 /// Device memory used by driver, libraries and other processes, not by the run's own buffers.
@@ -76,19 +62,4 @@ pub struct OtherMemory {
     pub used: usize,
     /// Expected to be used later, by libraries of this process.
     pub expected: usize,
-}
-
-/// A frozen layer `[out, inp]` with a low-rank path, over `rows` rows.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct LowRank {
-    /// Rows of activations.
-    pub rows: usize,
-    /// Input columns.
-    pub inp: usize,
-    /// Output columns.
-    pub out: usize,
-    /// Rank of the path.
-    pub rank: usize,
-    /// Whether some of its input is dropped.
-    pub drops: bool,
 }

@@ -32,12 +32,9 @@ pub mod conformance;
 #[cfg(any(test, feature = "reference"))]
 pub mod reference;
 
-pub use contract::{
-    AdamW, AttentionShape, Backend, Bucket, Buffers, Decoding, Direction, Divergence, Dropout, Emd, FLAG_NOT_FINITE,
-    FrozenWeights, GatedActivation, Head, Layers, LoraPath, NormKind, Optimization, Segment, Target,
-};
+pub use contract::*;
 pub use error::KernelError;
-pub use footprint::{Footprint, LowRank, OtherMemory};
+pub use footprint::{Footprint, OtherMemory};
 pub use frozen_weight::{Encoded, FrozenWeight};
 pub use layout::PackedLayout;
 pub use philox::Philox;

@@ -7,7 +7,9 @@
 
 use ballast_kernels::conformance::{Precision, Source};
 use ballast_kernels::cuda::{CudaBackend, Storage, probe};
-use ballast_kernels::{Backend, Buffers, Divergence, Emd, FrozenWeights, Head, KernelError, Layers};
+use ballast_kernels::{
+    Backend, Buffers, DistanceOps, Divergence, Emd, FrozenWeights, Head, HeadOps, KernelError, LinearOps, RowOps,
+};
 
 fn backend(storage: Storage) -> CudaBackend {
     CudaBackend::new(0, storage).unwrap()

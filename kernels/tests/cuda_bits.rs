@@ -6,7 +6,7 @@
 use ballast_kernels::conformance::Source;
 use ballast_kernels::cpu::CpuBackend;
 use ballast_kernels::cuda::{CudaBackend, Storage};
-use ballast_kernels::{AdamW, Backend, Bucket, Buffers, Optimization, Segment};
+use ballast_kernels::{AdamW, Backend, Bucket, Buffers, FixedPointOps, Segment};
 
 fn cpu() -> CpuBackend {
     CpuBackend::new(2).unwrap()

@@ -11,7 +11,7 @@ use ballast_kernels::cuda::nccl::{
     Communicator, CommunicatorAbort, CommunicatorError, CommunicatorId, Member, Reduction,
 };
 use ballast_kernels::cuda::{CudaBackend, Storage};
-use ballast_kernels::{Bucket, Buffers, Optimization, Segment};
+use ballast_kernels::{Bucket, Buffers, FixedPointOps, Segment};
 use ranks::{LONG, N, Rank, SHORT, SLOW_START, SOON, enqueue, on_ranks, watchdogs};
 use std::time::Instant;
 

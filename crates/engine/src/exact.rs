@@ -86,7 +86,7 @@ const SLOTS: usize = 512;
 pub struct Flags {
     tensors: usize,
     micro_batches: u32,
-    /// One flag per tensor, as set by [`ballast_kernels::Optimization::accumulate_fixed`]; then the flags of micro-batches whose gradient was
+    /// One flag per tensor, as set by [`ballast_kernels::FixedPointOps::accumulate_fixed`]; then the flags of micro-batches whose gradient was
     /// not finite, and of those whose loss was not.
     merged: Vec<i64>,
 }

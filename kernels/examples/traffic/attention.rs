@@ -6,7 +6,9 @@
 
 use crate::case::{Case, Kernel, Size, matrix};
 use ballast_kernels::cuda::{CudaBackend, Storage};
-use ballast_kernels::{AttentionShape, Buffers, Decoding, KernelError, Layers, PackedLayout};
+use ballast_kernels::{
+    AttentionBackwardOps, AttentionOps, AttentionShape, Buffers, Decoding, KernelError, PackedLayout,
+};
 
 const HEADS: usize = 8;
 const KV_HEADS: usize = 2;

@@ -2,7 +2,7 @@
 
 use crate::case::{Case, Kernel, Size, matrix, noise};
 use ballast_kernels::cuda::{CudaBackend, Storage};
-use ballast_kernels::{Buffers, Divergence, Emd, FrozenWeights, Head, Layers};
+use ballast_kernels::{Buffers, DistanceOps, Divergence, Emd, FrozenWeights, Head};
 
 const HIDDEN: usize = 128;
 

@@ -3,8 +3,8 @@
 use crate::case::{Case, Kernel, Size, matrix, noise};
 use ballast_kernels::cuda::{CudaBackend, IndexVector, Storage};
 use ballast_kernels::{
-    AdamW, Bucket, Buffers, Direction, FrozenWeights, GatedActivation, KernelError, Layers, NormKind, Optimization,
-    PackedLayout, Segment, Target,
+    AdamW, Bucket, Buffers, Direction, FixedPointOps, FrozenWeights, GatedActivation, GatedOps, KernelError, NormKind,
+    NormOps, OptimizerOps, PackedLayout, RotaryOps, RowOps, Segment, Target,
 };
 
 const HEAD: usize = 64;

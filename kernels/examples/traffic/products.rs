@@ -2,7 +2,9 @@
 
 use crate::case::{Case, Kernel, Size, matrix, noise};
 use ballast_kernels::cuda::{CudaBackend, Packing, Storage, Vector};
-use ballast_kernels::{Buffers, Dropout, FrozenWeights, Head, KernelError, Layers, LoraPath, PackedLayout, Target};
+use ballast_kernels::{
+    Buffers, Dropout, FrozenWeights, Head, HeadOps, KernelError, LinearOps, LoraPath, PackedLayout, Target,
+};
 
 /// Tiles of kernels/cuda/lora.cu for ranks above 16: the rank's side, the wide side, elements of K a block contracts.
 const THIN: usize = 64;

@@ -7,7 +7,7 @@
 use crate::case::{Case, Size, matrix, noise};
 use crate::cases;
 use ballast_kernels::cuda::{CudaBackend, Storage, Timed};
-use ballast_kernels::{Buffers, FrozenWeights, KernelError, Layers};
+use ballast_kernels::{Buffers, FrozenWeights, KernelError, LinearOps};
 use cudarc::driver::{CudaContext, DriverError, sys::CUevent_flags};
 use std::collections::BTreeMap;
 use std::error::Error;

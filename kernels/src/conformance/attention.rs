@@ -1,7 +1,7 @@
 //! Packed causal attention, forward and backward.
 
 use super::source::{poisoned, poisoned_reals};
-use super::{Comparison, Source, ok, plain};
+use super::{Comparison, Source, ok, plain, refused};
 use crate::{AttentionShape, Backend, PackedLayout, reference};
 
 struct Case {
@@ -109,4 +109,16 @@ fn one<B: Backend>(b: &B, source: &mut Source, case: &Case, deviation: f64) -> V
         }
     }
     all
+}
+
+pub(super) fn refusals<B: Backend>(b: &B) {
+    let packing = ok(b.upload_packing(&PackedLayout::new(&[3, 1], &[0, 1])));
+    let mut shape = AttentionShape { heads: 2, kv_heads: 1, head_dim: 4, scale: 1.0, window: None };
+    let (q, k, mut out) = (poisoned(b, 4, 8), poisoned(b, 4, 4), poisoned(b, 4, 8));
+    let mut saved = poisoned_reals(b, 7);
+    refused("attention", b.attention(&q, &k, &k, &packing, &shape, &mut out, &mut saved));
+    let mut saved = poisoned_reals(b, 8);
+    refused("attention", b.attention(&q, &q, &k, &packing, &shape, &mut out, &mut saved));
+    shape.window = Some(0);
+    refused("attention", b.attention(&q, &k, &k, &packing, &shape, &mut out, &mut saved));
 }

@@ -1,7 +1,7 @@
 //! Attention with a cache gives the same result as attention over the whole sequence.
 
 use super::source::poisoned;
-use super::{Comparison, Source, ok, plain};
+use super::{Comparison, Source, ok, plain, refused};
 use crate::{AttentionShape, Backend, reference};
 
 pub(super) fn compare<B: Backend>(b: &B) -> Vec<Comparison> {
@@ -90,4 +90,9 @@ fn several_sequences<B: Backend>(b: &B, source: &mut Source, heads: (usize, usiz
     ok(b.attention_cached_each(q, k, v, &mut caches, &shape, &mut out));
     let what = format!("attention_cached_each {heads}/{kv_heads} heads of {head_dim}, after {LENGTHS:?}");
     Comparison::stored(what, ok(b.read_activations(&out)), want, 16.0).plainly(plainly)
+}
+
+pub(super) fn refusals<B: Backend>(b: &B) {
+    let shape = AttentionShape { heads: 3, kv_heads: 2, head_dim: 4, scale: 1.0, window: None };
+    refused("kv_cache", b.kv_cache(4, &shape).map(drop));
 }

@@ -1,7 +1,7 @@
 //! Distances at the output head: divergences from reference rows, and the earth mover's distance.
 
 use super::source::{poisoned, poisoned_reals};
-use super::{Comparison, Source, ok, widen};
+use super::{Comparison, Source, ok, refused, widen};
 use crate::reference::{self, Rounding};
 use crate::{Backend, Divergence, Emd, Head};
 
@@ -112,5 +112,25 @@ impl<'a, B: Backend> Case<'a, B> {
             Comparison::stored(format!("d_hidden {case}"), ok(b.read_activations(&d_x)), want.1, 3.0 * UNITS)
                 .plainly(plain.1),
         ]
+    }
+}
+
+pub(super) fn refusals<B: Backend>(b: &B) {
+    let layer = ok(b.tied_head(&ok(b.pack_embedding(&[0.0; 12], 4, 3))));
+    let head = Head::uncapped(&layer);
+    let (beyond, targets) = (ok(b.upload_indices(&[0, 4])), ok(b.upload_indices(&[0, 3])));
+    let (hidden, mut losses) = (poisoned(b, 2, 3), poisoned_reals(b, 2));
+    let (mut x, mut d_hidden) = (poisoned(b, 4, 3), poisoned(b, 2, 3));
+    refused("linear_divergence", b.linear_divergence(&hidden, &x, head, Divergence::Kl, &mut losses, &mut d_hidden));
+    refused("linear_divergence", b.linear_divergence(&hidden, &d_hidden, head, Divergence::Mse, &mut losses, &mut x));
+    refused("linear_emd", b.linear_emd(&hidden, head, &beyond, Emd::Exact, &mut losses, &mut d_hidden));
+    refused("linear_emd", b.linear_emd(&hidden, head, &targets, Emd::Exact, &mut poisoned_reals(b, 3), &mut d_hidden));
+    for cap in [0.0, -1.0, f32::INFINITY, f32::NAN] {
+        let head = Head { weight: &layer, softcap: Some(cap) };
+        refused(
+            "linear_divergence",
+            b.linear_divergence(&hidden, &hidden, head, Divergence::Kl, &mut losses, &mut d_hidden),
+        );
+        refused("linear_emd", b.linear_emd(&hidden, head, &targets, Emd::Exact, &mut losses, &mut d_hidden));
     }
 }

@@ -1,6 +1,7 @@
 //! Fixed point: every integer and every flag must be exact.
 
-use super::{Source, ok};
+use super::source::poisoned_reals;
+use super::{Source, ok, refused};
 use crate::{Backend, Bucket, FLAG_NOT_FINITE, Segment, reference};
 
 /// Accumulates `gradient` on `sums` that start at `start`; returns sums and flags.
@@ -181,4 +182,37 @@ fn largest<B: Backend>(b: &B) {
     values[200] = f32::NAN;
     let got = ok(b.max_abs(&ok(b.upload_reals(&values)), &segments));
     assert!(!got[2].is_finite());
+}
+
+pub(super) fn refusals<B: Backend>(b: &B) {
+    let gradient = poisoned_reals(b, 10);
+    let (mut sums, mut flags) = (ok(b.integers(10)), ok(b.integers(2)));
+    let segment = |range, exponent| Segment { range, exponent };
+    for segments in [
+        [segment(0..6, 0), segment(5..10, 0)],
+        [segment(5..10, 0), segment(0..5, 0)],
+        [segment(0..5, 0), segment(5..11, 0)],
+        [segment(0..5, 0), segment(5..10, 2000)],
+    ] {
+        refused(
+            "accumulate_fixed",
+            b.accumulate_fixed(&gradient, &Bucket::whole(&segments, 10), 40, &mut sums, &mut flags),
+        );
+    }
+    let sound = [segment(0..5, 0), segment(5..10, 0)];
+    refused("accumulate_fixed", b.accumulate_fixed(&gradient, &Bucket::whole(&sound, 10), 63, &mut sums, &mut flags));
+    refused(
+        "accumulate_fixed",
+        b.accumulate_fixed(&gradient, &Bucket::whole(&sound[..1], 10), 40, &mut sums, &mut flags),
+    );
+    let whole = Bucket::whole(&sound, 10);
+    for bucket in [
+        Bucket { members: 1..3, ..whole.clone() },
+        Bucket { members: 0..1, elements: 1..11, ..whole.clone() },
+        Bucket { elements: 5..15, ..whole.clone() },
+        Bucket { members: 1..2, elements: 5..10, ..whole.clone() },
+    ] {
+        refused("accumulate_fixed", b.accumulate_fixed(&gradient, &bucket, 40, &mut sums, &mut flags));
+        refused("fixed_to_gradient", b.fixed_to_gradient(&sums, &bucket, 1.0, &mut ok(b.reals(10))));
+    }
 }

@@ -1,7 +1,7 @@
 //! Frozen weights in every supported form.
 
 use super::source::poisoned;
-use super::{Source, ok};
+use super::{Source, ok, refused};
 use crate::{Backend, Encoded, FrozenWeight, Head, Target};
 use half::bf16;
 use std::sync::Arc;
@@ -57,4 +57,11 @@ fn results<B: Backend>(b: &B, source: &mut Source, weight: FrozenWeight, [out, i
     ok(b.linear_cross_entropy(&x, Head::uncapped(&layer), &targets, &mut losses, Some(&mut d_x)));
     all.extend([ok(b.read_reals(&losses)), ok(b.read_activations(&d_x))]);
     all
+}
+
+pub(super) fn refusals<B: Backend>(b: &B) {
+    refused("pack_linear", b.pack_linear(&[0.0; 5], 2, 3, None).map(drop));
+    refused("pack_linear", b.pack_linear(&[0.0; 6], 2, 3, Some(&[0.0; 3])).map(drop));
+    refused("pack_embedding", b.pack_embedding(&[0.0; 5], 2, 3).map(drop));
+    refused("upload_rotary", b.upload_rotary(&[0.0; 4], &[0.0; 6], 2).map(drop));
 }

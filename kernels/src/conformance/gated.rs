@@ -1,7 +1,7 @@
 //! Gated activations.
 
 use super::source::poisoned;
-use super::{Comparison, Source, ok};
+use super::{Comparison, Source, ok, refused};
 use crate::{Backend, GatedActivation, reference};
 
 pub(super) fn compare<B: Backend>(b: &B) -> Vec<Comparison> {
@@ -26,4 +26,8 @@ pub(super) fn compare<B: Backend>(b: &B) -> Vec<Comparison> {
         }
     }
     all
+}
+
+pub(super) fn refusals<B: Backend>(b: &B) {
+    refused("gated", b.gated(&poisoned(b, 2, 6), &poisoned(b, 2, 5), GatedActivation::Silu, &mut poisoned(b, 2, 6)));
 }

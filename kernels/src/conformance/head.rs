@@ -1,7 +1,7 @@
 //! Output head: cross-entropy, log-probabilities, logits, untied with bias and tied, with a softcap and without.
 
 use super::source::{poisoned, poisoned_reals};
-use super::{Comparison, Source, ok};
+use super::{Comparison, Source, ok, refused};
 use crate::reference::{self, Rounding};
 use crate::{Backend, Head};
 
@@ -111,4 +111,20 @@ fn one<B: Backend>(
         );
     }
     all
+}
+
+pub(super) fn refusals<B: Backend>(b: &B) {
+    let layer = ok(b.tied_head(&ok(b.pack_embedding(&[0.0; 12], 4, 3))));
+    let head = Head::uncapped(&layer);
+    let (beyond, targets) = (ok(b.upload_indices(&[0, 4])), ok(b.upload_indices(&[0, 3])));
+    let (hidden, mut losses) = (poisoned(b, 2, 3), poisoned_reals(b, 2));
+    refused("linear_cross_entropy", b.linear_cross_entropy(&hidden, head, &beyond, &mut losses, None));
+    refused("log_probabilities", b.log_probabilities(&hidden, head, &beyond, &mut losses));
+    refused("logits", b.logits(&hidden, head, &mut losses));
+    for cap in [0.0, -1.0, f32::INFINITY, f32::NAN] {
+        let head = Head { weight: &layer, softcap: Some(cap) };
+        refused("linear_cross_entropy", b.linear_cross_entropy(&hidden, head, &targets, &mut losses, None));
+        refused("log_probabilities", b.log_probabilities(&hidden, head, &targets, &mut losses));
+        refused("logits", b.logits(&hidden, head, &mut poisoned_reals(b, 8)));
+    }
 }

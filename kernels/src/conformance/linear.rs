@@ -1,7 +1,7 @@
 //! Frozen linear layers: plain, with bias, with a low-rank path, with dropout; all targets.
 
 use super::source::{poisoned, poisoned_reals};
-use super::{Comparison, Source, ok, plain};
+use super::{Comparison, Source, ok, plain, refused};
 use crate::reference::{self, LinearShape, Lora};
 use crate::{Backend, Dropout, LoraPath, PackedLayout, Target};
 
@@ -149,4 +149,22 @@ fn with_path<B: Backend>(b: &B, source: &mut Source, case: &Case) -> Vec<Compari
         assert!(outside.into_iter().all(|(_, value)| value.is_nan()), "gradients outside the path were written");
     }
     all
+}
+
+pub(super) fn refusals<B: Backend>(b: &B) {
+    let (x, mut y) = (poisoned(b, 2, 3), poisoned(b, 2, 4));
+    let weight = ok(b.pack_linear(&[0.0; 15], 5, 3, None));
+    refused("linear", b.linear(&x, &weight, None, &mut y));
+    refused("linear_backward", b.linear_backward(&y, &x, &weight, None, None));
+    let (parameters, mut d_parameters) = (poisoned_reals(b, 20), poisoned_reals(b, 20));
+    let mut y = poisoned(b, 2, 5);
+    let mut down = poisoned_reals(b, 4);
+    let path = |a, b, rank| LoraPath::<B> { parameters: &parameters, a, b, rank, scaling: 1.0, dropout: None };
+    refused("linear", b.linear(&x, &weight, Some((&path(0..6, 6..15, 2), &mut down)), &mut y));
+    refused("linear", b.linear(&x, &weight, Some((&path(0..6, 11..21, 2), &mut down)), &mut y));
+    let mut short = poisoned_reals(b, 3);
+    refused("linear", b.linear(&x, &weight, Some((&path(0..6, 6..16, 2), &mut short)), &mut y));
+    let mut wrong = poisoned(b, 3, 3);
+    let lora = Some((&path(0..6, 6..16, 2), &down, &mut d_parameters));
+    refused("linear_backward", b.linear_backward(&y, &x, &weight, lora, Some(Target::Add(&mut wrong))));
 }

@@ -2,14 +2,14 @@
 //! block.
 //!
 //! Each family of operations has a function that runs its cases on a backend and returns [`Comparison`]s; [`crate::conformance_suite`]
-//! makes a test of each. Inputs are read back from the device before they are passed to the reference, so that the rounding of inputs to
-//! bf16 does not count as an error: see [`Precision`].
+//! makes a test of each. Its `refusals` are the operands that it must refuse. Inputs are read back from the device before they are passed to
+//! the reference, so that the rounding of inputs to bf16 does not count as an error: see [`Precision`].
 
 // Panics of this module are failures of the test that uses it.
 #![allow(clippy::panic)]
 
 mod attention;
-mod contract_errors;
+mod buffers;
 mod decoding;
 mod device;
 pub(crate) mod distances;
@@ -28,7 +28,7 @@ mod source;
 pub use device::{skip_without_devices, skip_without_our_device};
 pub use source::Source;
 
-use crate::Backend;
+use crate::{Backend, KernelError};
 
 /// The storage type of a backend, which determines the allowed error.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -193,11 +193,31 @@ pub fn check_frozen_weights<B: Backend>(backend: &B) {
 
 /// Checks that operands whose shapes do not match are refused.
 pub fn check_errors<B: Backend>(backend: &B) {
-    contract_errors::check(backend);
+    buffers::refusals(backend);
+    frozen::refusals(backend);
+    linear::refusals(backend);
+    norm::refusals(backend);
+    gated::refusals(backend);
+    attention::refusals(backend);
+    decoding::refusals(backend);
+    rotary::refusals(backend);
+    rows::refusals(backend);
+    fixed::refusals(backend);
+    optimizer::refusals(backend);
+    head::refusals(backend);
+    distances::refusals(backend);
+}
+
+/// Checks that the call failed with a shape error that names the operation.
+fn refused(name: &str, result: Result<(), KernelError>) {
+    match result {
+        Err(KernelError::Shape { operation, .. }) => assert_eq!(operation, name),
+        other => panic!("{name}: {other:?}"),
+    }
 }
 
 /// Unwraps a backend's result.
-fn ok<T>(result: Result<T, crate::KernelError>) -> T {
+fn ok<T>(result: Result<T, KernelError>) -> T {
     result.unwrap_or_else(|error| panic!("{error}"))
 }
 

@@ -1,7 +1,7 @@
 //! RMSNorm of rows and of heads, both kinds, with and without the residual.
 
 use super::source::{poisoned, poisoned_reals};
-use super::{Comparison, Source, ok};
+use super::{Comparison, Source, ok, refused};
 use crate::{Backend, NormKind, Target, reference};
 
 const EPS: f32 = 1e-5;
@@ -70,4 +70,12 @@ fn one<B: Backend>(
     let want = before.iter().zip(&gradient).map(|(before, gradient)| before + gradient).collect();
     all.push(Comparison::stored(format!("rms_norm_backward, added {case}"), ok(b.read_activations(&d_x)), want, 16.0));
     all
+}
+
+pub(super) fn refusals<B: Backend>(b: &B) {
+    let (mut x, mut out) = (poisoned(b, 2, 6), poisoned(b, 2, 6));
+    let (weight, mut inv_rms) = (poisoned_reals(b, 4), poisoned_reals(b, 2));
+    refused("add_rms_norm", b.add_rms_norm(&mut x, None, &weight, 1e-5, NormKind::Plain, &mut out, &mut inv_rms));
+    let target = Target::Overwrite(&mut out);
+    refused("rms_norm_backward", b.rms_norm_backward(&x, &x, &weight, NormKind::Plain, &inv_rms, target));
 }

@@ -1,6 +1,7 @@
 //! AdamW, sums of gradients and the norm.
 
-use super::{Comparison, Source, ok, plain};
+use super::source::poisoned_reals;
+use super::{Comparison, Source, ok, plain, refused};
 use crate::{AdamW, Backend, reference};
 
 pub(super) fn compare<B: Backend>(b: &B) -> Vec<Comparison> {
@@ -83,4 +84,28 @@ fn parts<B: Backend>(
     ok(b.write_halves(&mut halves, &start));
     let rounded: Vec<f32> = start.iter().map(|&value| plain::round(value.into()) as f32).collect();
     assert!(ok(b.read_halves(&halves)) == rounded, "write_halves {first}..{end}");
+}
+
+pub(super) fn refusals<B: Backend>(b: &B) {
+    let gradient = poisoned_reals(b, 10);
+    refused("moving_average", b.moving_average(&mut poisoned_reals(b, 9), &gradient, 0.5));
+    let mut part = poisoned_reals(b, 4);
+    refused("add_scaled", b.add_scaled(&mut part, 1.0, &gradient, 7));
+    refused("copy_reals", b.copy_reals(&gradient, &mut part, 0));
+    let mut halves = ok(b.halves(5));
+    refused("narrow", b.narrow(&part, &mut halves));
+    refused("widen", b.widen(&halves, &mut part, 0));
+    refused("write_halves", b.write_halves(&mut halves, &[0.0; 4]));
+    refused("copy_reals", b.copy_reals(&part, &mut ok(b.reals(10)), 7));
+    let settings = AdamW {
+        learning_rate: 1.0,
+        beta1: 0.9,
+        beta2: 0.9,
+        epsilon: 0.0,
+        weight_decay: 0.0,
+        step: 0,
+        gradient_scale: 1.0,
+    };
+    let (mut p, mut m, mut v) = (poisoned_reals(b, 10), poisoned_reals(b, 10), poisoned_reals(b, 9));
+    refused("adamw", b.adamw(&mut p, &gradient, &mut m, &mut v, &settings));
 }

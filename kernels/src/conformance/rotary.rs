@@ -1,6 +1,7 @@
 //! Rotary embedding on packed positions.
 
-use super::{Comparison, Source, ok};
+use super::source::poisoned;
+use super::{Comparison, Source, ok, refused};
 use crate::{Backend, Direction, PackedLayout, reference};
 
 pub(super) fn compare<B: Backend>(b: &B) -> Vec<Comparison> {
@@ -30,4 +31,11 @@ pub(super) fn compare<B: Backend>(b: &B) -> Vec<Comparison> {
         }
     }
     all
+}
+
+pub(super) fn refusals<B: Backend>(b: &B) {
+    let packing = ok(b.upload_packing(&PackedLayout::new(&[3, 1], &[0, 1])));
+    let tables = ok(b.upload_rotary(&[1.0; 4], &[0.0; 4], 2));
+    let mut x = poisoned(b, 4, 8);
+    refused("rotary", b.rotary(&mut x, 2, &tables, &packing, Direction::Forward));
 }

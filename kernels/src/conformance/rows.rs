@@ -1,7 +1,7 @@
 //! Embedding, gather, scatter, add, scale.
 
 use super::source::poisoned;
-use super::{Comparison, Source, ok};
+use super::{Comparison, Source, ok, refused};
 use crate::{Backend, reference};
 
 pub(super) fn compare<B: Backend>(b: &B) -> Vec<Comparison> {
@@ -42,4 +42,16 @@ pub(super) fn compare<B: Backend>(b: &B) -> Vec<Comparison> {
         all.push(Comparison::stored(format!("scale_rows {case}"), ok(b.read_activations(&y)), want, 1.0));
     }
     all
+}
+
+pub(super) fn refusals<B: Backend>(b: &B) {
+    let table = ok(b.pack_embedding(&[0.0; 12], 4, 3));
+    let beyond = ok(b.upload_indices(&[0, 4]));
+    let mut out = poisoned(b, 2, 3);
+    refused("embedding", b.embedding(&table, &beyond, 1.0, &mut out));
+    let mut x = poisoned(b, 4, 3);
+    refused("gather_rows", b.gather_rows(&x, &beyond, &mut out));
+    refused("scatter_rows", b.scatter_rows(&out, &beyond, &mut x));
+    refused("scale_rows", b.scale_rows(&mut x, &[1.0; 3]));
+    refused("add", b.add(&mut x, &poisoned(b, 4, 2)));
 }

@@ -2,6 +2,7 @@
 
 use super::Result;
 use crate::PackedLayout;
+use crate::check::{ensure, length};
 use std::borrow::Cow;
 
 /// Allocates, writes and reads buffers, and defines their types.
@@ -63,4 +64,17 @@ pub trait Buffers: Send + Sync + Sized + 'static {
     fn upload_indices(&self, values: &[u32]) -> Result<Self::Indices>;
     /// Uploads the layout of packed sequences.
     fn upload_packing(&self, layout: &PackedLayout) -> Result<Self::Packing>;
+}
+
+/// Checks that a layout has a sample for each sequence, no empty sequence, and a shared prefix only if the backend supports it.
+pub(crate) fn check_packing(layout: &PackedLayout, shares_prefixes: bool) -> Result<()> {
+    let bounds = layout.bounds();
+    ensure(shares_prefixes || layout.shared() == 0, "upload_packing", || {
+        format!("the sequences share {} rows, which this backend cannot", layout.shared())
+    })?;
+    length("upload_packing", "samples", layout.samples().len(), bounds.len() - 1)?;
+    for (sequence, ends) in bounds.windows(2).enumerate() {
+        ensure(ends[0] < ends[1], "upload_packing", || format!("sequence {sequence} is empty"))?;
+    }
+    Ok(())
 }

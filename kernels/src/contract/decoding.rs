@@ -1,9 +1,10 @@
 //! Decoding.
 
-use super::{AttentionShape, Layers, Result};
+use super::{AttentionShape, Buffers, Result, check_attention_shape};
+use crate::check::{Shaped, ensure, shape};
 
 /// Attention with a cache of keys and values, for decoding.
-pub trait Decoding: Layers {
+pub trait Decoding: Buffers {
     /// Keys and values of one layer and one sequence, for decoding.
     type KvCache: Send;
 
@@ -34,4 +35,45 @@ pub trait Decoding: Layers {
         shape: &AttentionShape,
         out: &mut Self::Activations,
     ) -> Result<()>;
+}
+
+/// The space that is left in a cache of keys and values.
+#[derive(Clone, Copy)]
+pub(crate) struct Room {
+    pub(crate) rows: usize,
+    pub(crate) cols: usize,
+}
+
+impl Room {
+    fn holds(self, operation: &'static str, rows: usize, cols: usize) -> Result<()> {
+        ensure(self.cols == cols, operation, || {
+            format!("the cache holds rows of {}, the keys have {cols}", self.cols)
+        })?;
+        ensure(rows <= self.rows, operation, || {
+            format!("{rows} more tokens exceed the cache's capacity: {} fit", self.rows)
+        })
+    }
+}
+
+/// Checks that keys and values fit into a cache.
+pub(crate) fn check_append_to_cache<M: Shaped>(k: &M, v: &M, room: Room) -> Result<()> {
+    shape("append_to_cache", "v", v, k.rows(), k.cols())?;
+    room.holds("append_to_cache", k.rows(), k.cols())
+}
+
+/// Checks the operands of attention with caches, each of which gets `rows_each` rows.
+pub(crate) fn check_attention_cached<M: Shaped>(
+    attention: &AttentionShape,
+    [q, k, v, out]: [&M; 4],
+    rows_each: usize,
+    mut caches: impl ExactSizeIterator<Item = Room>,
+) -> Result<()> {
+    const OPERATION: &str = "attention_cached";
+    check_attention_shape(OPERATION, attention)?;
+    let (q_cols, kv_cols) = (attention.heads * attention.head_dim, attention.kv_heads * attention.head_dim);
+    let rows = rows_each * caches.len();
+    for (name, matrix, cols) in [("q", q, q_cols), ("k", k, kv_cols), ("v", v, kv_cols), ("out", out, q_cols)] {
+        shape(OPERATION, name, matrix, rows, cols)?;
+    }
+    caches.try_for_each(|room| room.holds(OPERATION, rows_each, kv_cols))
 }

@@ -2,6 +2,8 @@
 
 use super::{Buffers, Result};
 use crate::FrozenWeight;
+use crate::check::{ensure, length};
+use crate::frozen_weight::Values;
 
 /// Puts frozen weights on a device.
 pub trait FrozenWeights: Buffers {
@@ -26,4 +28,16 @@ pub trait FrozenWeights: Buffers {
     fn tied_head(&self, table: &Self::Embedding) -> Result<Self::Linear>;
     /// Uploads rotary tables `[positions, half]`, `half = head_dim / 2`.
     fn upload_rotary(&self, cos: &[f32], sin: &[f32], half: usize) -> Result<Self::Rotary>;
+}
+
+/// Checks that a frozen weight has this shape.
+pub(crate) fn check_weight(operation: &'static str, weight: &FrozenWeight, rows: usize, cols: usize) -> Result<()> {
+    ensure(rows > 0 && cols > 0, operation, || format!("the weight is [{rows}, {cols}]"))?;
+    length(operation, "the weight", weight.len(), rows * cols)?;
+    match weight.values() {
+        Values::Encoded(encoded) => ensure(encoded.shape() == [rows, cols], operation, || {
+            format!("the weight is {:?}, expected [{rows}, {cols}]", encoded.shape())
+        }),
+        Values::F32(_) | Values::Bf16(_) => Ok(()),
+    }
 }

@@ -6,12 +6,12 @@
 
 use super::CpuBackend;
 use super::buffers::{Matrix, PackingTable, Vector};
-use super::check;
 use super::exp::{exp, ln};
+use super::footprint::{CpuFootprint, bytes};
 use super::product::{Factor, MatMut, MatRef, Parallelism, Store, Term};
 use super::simd::{self, LANES, add_lanes, scale_into, vectorized};
 use super::view::{View, ViewMut};
-use crate::contract::{AttentionShape, Result};
+use crate::contract::{AttentionOps, AttentionScratch, AttentionShape, Result, check_attention};
 use std::ops::Range;
 
 /// Number of keys in a block.
@@ -148,7 +148,7 @@ pub(crate) fn stack_queries(shape: &AttentionShape, q: View<'_>, count: usize, k
 
 /// Elements of a tile's scratch, of `count` queries that see up to `keys` keys: stacked queries, scores, context and
 /// running statistics.
-pub(crate) fn scratch(shape: &AttentionShape, count: usize, keys: usize) -> [usize; 4] {
+fn scratch(shape: &AttentionShape, count: usize, keys: usize) -> [usize; 4] {
     let rows = shape.heads / shape.kv_heads * count;
     [rows * shape.head_dim, rows * keys.min(KEY_BLOCK), rows * shape.head_dim, rows * 2]
 }
@@ -241,37 +241,45 @@ struct Item<'a> {
     log_sum_exp: &'a mut [f32],
 }
 
-#[allow(clippy::too_many_arguments)]
-pub(crate) fn forward(
-    b: &CpuBackend,
-    q: &Matrix,
-    k: &Matrix,
-    v: &Matrix,
-    packing: &PackingTable,
-    shape: &AttentionShape,
-    out: &mut Matrix,
-    log_sum_exp: &mut Vector,
-) -> Result<()> {
-    let (queries, keys) = ([("q", q), ("out", &*out)], [("k", k), ("v", v)]);
-    check::attention("attention", shape, packing.tokens(), &queries, &keys, log_sum_exp.len())?;
-    let q_cols = q.cols;
-    let mut items = Vec::new();
-    let (mut out, mut log_sum_exp) = (out.view_mut(), log_sum_exp.data_mut());
-    for (sequence, shared) in packing.sequences() {
-        let context = Context::packed(k, v, sequence.clone(), shared);
-        for row in sequence.clone().step_by(query_block(shape)) {
-            let (first, count) = (shared + row - sequence.start, query_block(shape).min(sequence.end - row));
-            let (item_out, item_lse);
-            (item_out, out) = out.split_at(count * q_cols);
-            (item_lse, log_sum_exp) = log_sum_exp.split_at_mut(count * shape.heads);
-            items.push(Item { context, row, first, count, out: item_out, log_sum_exp: item_lse });
+impl AttentionOps for CpuBackend {
+    fn attention(
+        &self,
+        q: &Matrix,
+        k: &Matrix,
+        v: &Matrix,
+        packing: &PackingTable,
+        shape: &AttentionShape,
+        out: &mut Matrix,
+        log_sum_exp: &mut Vector,
+    ) -> Result<()> {
+        let (queries, keys) = ([("q", q), ("out", &*out)], [("k", k), ("v", v)]);
+        check_attention("attention", shape, packing.tokens(), &queries, &keys, log_sum_exp.len())?;
+        let q_cols = q.cols;
+        let mut items = Vec::new();
+        let (mut out, mut log_sum_exp) = (out.view_mut(), log_sum_exp.data_mut());
+        for (sequence, shared) in packing.sequences() {
+            let context = Context::packed(k, v, sequence.clone(), shared);
+            for row in sequence.clone().step_by(query_block(shape)) {
+                let (first, count) = (shared + row - sequence.start, query_block(shape).min(sequence.end - row));
+                let (item_out, item_lse);
+                (item_out, out) = out.split_at(count * q_cols);
+                (item_lse, log_sum_exp) = log_sum_exp.split_at_mut(count * shape.heads);
+                items.push(Item { context, row, first, count, out: item_out, log_sum_exp: item_lse });
+            }
         }
+        // Longest rows first, so that all threads finish at about the same time.
+        items.sort_by_key(|item| std::cmp::Reverse(item.first));
+        self.threads.try_for_each(items, |item| {
+            let q = q.view().part(item.row * q_cols..(item.row + item.count) * q_cols);
+            let tile = Tile { q, context: item.context, first: item.first, count: item.count };
+            attend(self, Parallelism::OneThread, shape, &tile, item.out, Some(item.log_sum_exp))
+        })
     }
-    // Longest rows first, so that all threads finish at about the same time.
-    items.sort_by_key(|item| std::cmp::Reverse(item.first));
-    b.threads.try_for_each(items, |item| {
-        let q = q.view().part(item.row * q_cols..(item.row + item.count) * q_cols);
-        let tile = Tile { q, context: item.context, first: item.first, count: item.count };
-        attend(b, Parallelism::OneThread, shape, &tile, item.out, Some(item.log_sum_exp))
-    })
+}
+
+impl AttentionScratch for CpuFootprint {
+    fn attention(&self, tokens: usize, shape: &AttentionShape) -> Vec<usize> {
+        let block = query_block(shape).min(tokens);
+        self.each_thread(tokens.div_ceil(block), &scratch(shape, block, tokens).map(bytes))
+    }
 }

@@ -8,12 +8,12 @@ use super::CpuBackend;
 use super::attention::{Context, KEY_BLOCK, query_block, stack_queries, visible};
 use super::attention_keys::{FailureFlag, KeyHead};
 use super::buffers::{Matrix, PackingTable, Vector};
-use super::check;
 use super::exp::exp;
+use super::footprint::{CpuFootprint, bytes};
 use super::product::{MatMut, MatRef, Parallelism, Store, Term};
 use super::simd::{dot, scale_into, vectorized};
 use super::view::{View, ViewMut};
-use crate::contract::{AttentionShape, Result};
+use crate::contract::{AttentionBackwardOps, AttentionBackwardScratch, AttentionShape, Result, check_attention};
 use std::ops::Range;
 
 vectorized! {
@@ -66,43 +66,47 @@ fn split_heads<'a>(matrix: &'a mut Matrix, packing: &PackingTable, head_dim: usi
         .collect()
 }
 
-#[allow(clippy::too_many_arguments)]
-pub(crate) fn backward(
-    b: &CpuBackend,
-    d_out: &Matrix,
-    q: &Matrix,
-    k: &Matrix,
-    v: &Matrix,
-    out: &Matrix,
-    log_sum_exp: &Vector,
-    packing: &PackingTable,
-    shape: &AttentionShape,
-    d_q: &mut Matrix,
-    d_k: &mut Matrix,
-    d_v: &mut Matrix,
-) -> Result<()> {
-    let queries = [("d_out", d_out), ("q", q), ("out", out), ("d_q", &*d_q)];
-    let keys = [("k", k), ("v", v), ("d_k", &*d_k), ("d_v", &*d_v)];
-    check::attention("attention_backward", shape, packing.tokens(), &queries, &keys, log_sum_exp.len())?;
-    let inputs = Inputs { shape, d_out: d_out.view(), q: q.view(), out: out.view(), log_sum_exp: log_sum_exp.data() };
-    let mut heads = key_heads(b, packing, shape)?;
-    let items = items(k, v, packing, shape, &heads, d_q);
-    // If there is only one item, all threads share its products.
-    let parallelism = if items.len() == 1 { Parallelism::AllThreads(&b.threads) } else { Parallelism::OneThread };
-    let failed = FailureFlag::default();
-    b.threads.try_for_each(items, |item| failed.watch(|| some_queries(b, parallelism, &inputs, item, &failed)))?;
+impl AttentionBackwardOps for CpuBackend {
+    fn attention_backward(
+        &self,
+        d_out: &Matrix,
+        q: &Matrix,
+        k: &Matrix,
+        v: &Matrix,
+        out: &Matrix,
+        log_sum_exp: &Vector,
+        packing: &PackingTable,
+        shape: &AttentionShape,
+        d_q: &mut Matrix,
+        d_k: &mut Matrix,
+        d_v: &mut Matrix,
+    ) -> Result<()> {
+        let queries = [("d_out", d_out), ("q", q), ("out", out), ("d_q", &*d_q)];
+        let keys = [("k", k), ("v", v), ("d_k", &*d_k), ("d_v", &*d_v)];
+        check_attention("attention_backward", shape, packing.tokens(), &queries, &keys, log_sum_exp.len())?;
+        let inputs =
+            Inputs { shape, d_out: d_out.view(), q: q.view(), out: out.view(), log_sum_exp: log_sum_exp.data() };
+        let mut heads = key_heads(self, packing, shape)?;
+        let items = items(k, v, packing, shape, &heads, d_q);
+        // If there is only one item, all threads share its products.
+        let parallelism =
+            if items.len() == 1 { Parallelism::AllThreads(&self.threads) } else { Parallelism::OneThread };
+        let failed = FailureFlag::default();
+        self.threads
+            .try_for_each(items, |item| failed.watch(|| some_queries(self, parallelism, &inputs, item, &failed)))?;
 
-    // A shared prefix is the first sequence of the layout.
-    let (prefix, others) = heads.split_at_mut(shape.kv_heads);
-    if packing.shared > 0 {
-        let sums = prefix.iter_mut().enumerate().collect();
-        b.threads.for_each(sums, |(kv, sum)| {
-            others.iter().skip(kv).step_by(shape.kv_heads).for_each(|other| sum.add_prefix_of(other))
-        });
+        // A shared prefix is the first sequence of the layout.
+        let (prefix, others) = heads.split_at_mut(shape.kv_heads);
+        if packing.shared > 0 {
+            let sums = prefix.iter_mut().enumerate().collect();
+            self.threads.for_each(sums, |(kv, sum)| {
+                others.iter().skip(kv).step_by(shape.kv_heads).for_each(|other| sum.add_prefix_of(other))
+            });
+        }
+        let [d_k, d_v] = [d_k, d_v].map(|matrix| split_heads(matrix, packing, shape.head_dim).into_iter().flatten());
+        self.threads.for_each(heads.iter().zip(d_k.zip(d_v)).collect(), |(head, (d_k, d_v))| head.write([d_k, d_v]));
+        Ok(())
     }
-    let [d_k, d_v] = [d_k, d_v].map(|matrix| split_heads(matrix, packing, shape.head_dim).into_iter().flatten());
-    b.threads.for_each(heads.iter().zip(d_k.zip(d_v)).collect(), |(head, (d_k, d_v))| head.write([d_k, d_v]));
-    Ok(())
 }
 
 /// The rows of all sequences.
@@ -154,7 +158,7 @@ fn items<'a>(
 
 /// Elements of the scratch of an item of a sequence of `length` positions: queries, gradients of context and queries, scores, their gradients,
 /// and deltas.
-pub(crate) fn scratch(shape: &AttentionShape, length: usize) -> [usize; 6] {
+fn scratch(shape: &AttentionShape, length: usize) -> [usize; 6] {
     let rows = shape.heads / shape.kv_heads * query_block(shape).min(length);
     let (of_queries, of_scores) = (rows * shape.head_dim, rows * length.min(KEY_BLOCK));
     [of_queries, of_queries, of_queries, of_scores, of_scores, rows]
@@ -250,4 +254,17 @@ fn differentiate(scores: &mut [f32], d_scores: &mut [f32], start: usize, seen: &
         d_scores[hidden].fill(0.0);
     }
     probabilities_and_score_gradients(&mut scores[from..to], &mut d_scores[from..to], lse, delta);
+}
+
+impl AttentionBackwardScratch for CpuFootprint {
+    fn attention_backward(&self, tokens: usize, shape: &AttentionShape) -> Vec<usize> {
+        // Allocated in blocks. Their rounding is small compared to the slab's margin.
+        let of_keys = bytes(2 * tokens * shape.kv_heads * shape.head_dim);
+        // Shorter sequences make more pieces, but each takes less scratch memory.
+        [vec![of_keys], self.each_thread(usize::MAX, &scratch(shape, tokens).map(bytes))].concat()
+    }
+
+    fn prefix_gradients(&self, elements: usize) -> Option<usize> {
+        Some(bytes(elements))
+    }
 }

@@ -3,17 +3,16 @@
 //! Their gradients with respect to the logits need sums over the whole vocabulary. So whole rows of logits are computed, for a chunk of rows
 //! at a time: going through the vocabulary in blocks, as [`super::head`] does, would take more products.
 
-use super::CpuBackend;
 use super::buffers::{IndexVector, Matrix, Vector};
-use super::check::{self, below, length, shape};
+use super::check::{below, length, shape};
+use super::footprint::{CpuFootprint, bytes};
 use super::head::stride;
-use super::logit_rows;
 use super::memory::Block;
 use super::product::{Factor, MatMut, MatRef, Output, Store, Term};
 use super::simd::{add_product, dot};
-use super::softcap;
 use super::weights::FrozenLinear;
-use crate::contract::{Divergence, Emd, Head, Result};
+use super::{CpuBackend, logit_rows, softcap};
+use crate::contract::{DistanceOps, DistanceScratch, Divergence, Emd, Head, Result, check_distance, check_softcap};
 use std::ops::Range;
 
 /// Maximum number of logits of a chunk (but at least one row), and of its rows.
@@ -25,7 +24,7 @@ fn chunk_rows(vocab: usize) -> usize {
 }
 
 /// Number of elements of the buffers of a [`Scratch`].
-pub(crate) fn scratch(rows: usize, vocab: usize, hidden: usize, capped: bool) -> ([usize; 4], Option<usize>) {
+fn scratch(rows: usize, vocab: usize, hidden: usize, capped: bool) -> ([usize; 4], Option<usize>) {
     let rows = rows.min(chunk_rows(vocab));
     let logits = rows * stride(vocab);
     ([logits, logits, rows * hidden, vocab], capped.then_some(logits))
@@ -127,106 +126,108 @@ impl<'a> Chunk<'a> {
     }
 }
 
-pub(crate) fn divergence(
-    b: &CpuBackend,
-    hidden: &Matrix,
-    reference: &Matrix,
-    head: Head<'_, CpuBackend>,
-    kind: Divergence,
-    losses: &mut Vector,
-    d_hidden: &mut Matrix,
-) -> Result<()> {
-    let Head { weight: head, softcap } = head;
-    let inp = head.inp();
-    check::softcap("linear_divergence", softcap)?;
-    check::distance("linear_divergence", hidden, inp, losses.len(), d_hidden)?;
-    shape("linear_divergence", "reference", reference, hidden.rows, inp)?;
-    let Scratch { logits, others, directions, capped, .. } =
-        &mut Scratch::new(b, hidden.rows, head, softcap.is_some())?;
-    for chunk in Chunk::all(b, head, softcap, hidden.rows) {
-        let losses = &mut losses.data_mut()[chunk.rows.clone()];
-        match kind {
-            Divergence::Mse if softcap.is_some() => {
-                chunk.logits(hidden, logits, capped.as_mut());
-                chunk.logits(reference, others, None);
-                chunk.for_each_row([logits, others], losses, |row, reference, loss| {
-                    add_product(row, -1.0, reference);
-                    *loss = logit_rows::mean_square(row);
-                });
-            }
-            // Without a cap the logits are linear, so one product gives their differences.
-            Divergence::Mse => {
-                let differences = &mut directions.as_mut_slice()[..chunk.elements().len()];
-                hidden.view().part(chunk.elements()).copy_to(differences);
-                let mut widened = vec![0.0; inp];
-                for (row, reference) in
-                    differences.chunks_mut(inp).zip(reference.view().part(chunk.elements()).chunks(inp))
-                {
-                    add_product(row, -1.0, reference.f32(&mut widened));
+impl DistanceOps for CpuBackend {
+    fn linear_divergence(
+        &self,
+        hidden: &Matrix,
+        reference: &Matrix,
+        head: Head<'_, Self>,
+        kind: Divergence,
+        losses: &mut Vector,
+        d_hidden: &mut Matrix,
+    ) -> Result<()> {
+        let Head { weight: head, softcap } = head;
+        let inp = head.inp();
+        check_softcap("linear_divergence", softcap)?;
+        check_distance("linear_divergence", hidden, inp, losses.len(), d_hidden)?;
+        shape("linear_divergence", "reference", reference, hidden.rows, inp)?;
+        let Scratch { logits, others, directions, capped, .. } =
+            &mut Scratch::new(self, hidden.rows, head, softcap.is_some())?;
+        for chunk in Chunk::all(self, head, softcap, hidden.rows) {
+            let losses = &mut losses.data_mut()[chunk.rows.clone()];
+            match kind {
+                Divergence::Mse if softcap.is_some() => {
+                    chunk.logits(hidden, logits, capped.as_mut());
+                    chunk.logits(reference, others, None);
+                    chunk.for_each_row([logits, others], losses, |row, reference, loss| {
+                        add_product(row, -1.0, reference);
+                        *loss = logit_rows::mean_square(row);
+                    });
                 }
-                chunk.project(differences, logits);
-                chunk.for_each_row([logits, others], losses, |row, _, loss| *loss = logit_rows::mean_square(row));
+                // Without a cap the logits are linear, so one product gives their differences.
+                Divergence::Mse => {
+                    let differences = &mut directions.as_mut_slice()[..chunk.elements().len()];
+                    hidden.view().part(chunk.elements()).copy_to(differences);
+                    let mut widened = vec![0.0; inp];
+                    for (row, reference) in
+                        differences.chunks_mut(inp).zip(reference.view().part(chunk.elements()).chunks(inp))
+                    {
+                        add_product(row, -1.0, reference.f32(&mut widened));
+                    }
+                    chunk.project(differences, logits);
+                    chunk.for_each_row([logits, others], losses, |row, _, loss| *loss = logit_rows::mean_square(row));
+                }
+                Divergence::Kl => {
+                    chunk.logits(hidden, logits, capped.as_mut());
+                    chunk.logits(reference, others, None);
+                    chunk.for_each_row([logits, others], losses, |row, reference, loss| {
+                        *loss = logit_rows::kl(row, reference)
+                    });
+                }
             }
-            Divergence::Kl => {
-                chunk.logits(hidden, logits, capped.as_mut());
-                chunk.logits(reference, others, None);
-                chunk.for_each_row([logits, others], losses, |row, reference, loss| {
-                    *loss = logit_rows::kl(row, reference)
-                });
-            }
+            chunk.backward(logits, capped.as_mut(), d_hidden);
         }
-        chunk.backward(logits, capped.as_mut(), d_hidden);
+        Ok(())
     }
-    Ok(())
-}
 
-/// Both kinds are multiples of `u · (E - e)`, where `u` is their gradient with respect to `E`: see [`Emd`].
-pub(crate) fn emd(
-    b: &CpuBackend,
-    hidden: &Matrix,
-    head: Head<'_, CpuBackend>,
-    targets: &IndexVector,
-    kind: Emd,
-    distances: &mut Vector,
-    d_hidden: &mut Matrix,
-) -> Result<()> {
-    let Head { weight: head, softcap } = head;
-    let inp = head.inp();
-    check::softcap("linear_emd", softcap)?;
-    check::distance("linear_emd", hidden, inp, distances.len(), d_hidden)?;
-    length("linear_emd", "targets", targets.values.len(), hidden.rows)?;
-    below("linear_emd", "targets", &targets.values, head.out())?;
-    let Scratch { logits, others, directions, inverse_norms, capped } =
-        &mut Scratch::new(b, hidden.rows, head, softcap.is_some())?;
-    let (directions, inverse_norms) = (directions.as_mut_slice(), inverse_norms.as_mut_slice());
-    invert_norms(b, head, inverse_norms);
-    for chunk in Chunk::all(b, head, softcap, hidden.rows) {
-        let targets = || targets.values[chunk.rows.clone()].iter().map(|&target| target as usize);
-        chunk.logits(hidden, logits, capped.as_mut());
-        chunk.for_each_row([logits, others], targets(), |row, _, _| logit_rows::softmax(row));
-        let multiple = match kind {
-            Emd::LowerBound => {
-                chunk.for_each_row([logits, others], targets(), |row, out, target| {
-                    logit_rows::emd_residuals(row, inverse_norms, target, out);
-                });
-                chunk.product_back(others, MatMut::new(directions, chunk.rows.len(), inp).into());
-                0.5
-            }
-            Emd::Exact => {
-                for (direction, target) in directions.chunks_mut(inp).zip(targets()) {
-                    head.weight.scaled_row(target, -inverse_norms[target], direction);
+    /// Both kinds are multiples of `u · (E - e)`, where `u` is their gradient with respect to `E`: see [`Emd`].
+    fn linear_emd(
+        &self,
+        hidden: &Matrix,
+        head: Head<'_, Self>,
+        targets: &IndexVector,
+        kind: Emd,
+        distances: &mut Vector,
+        d_hidden: &mut Matrix,
+    ) -> Result<()> {
+        let Head { weight: head, softcap } = head;
+        let inp = head.inp();
+        check_softcap("linear_emd", softcap)?;
+        check_distance("linear_emd", hidden, inp, distances.len(), d_hidden)?;
+        length("linear_emd", "targets", targets.values.len(), hidden.rows)?;
+        below("linear_emd", "targets", &targets.values, head.out())?;
+        let Scratch { logits, others, directions, inverse_norms, capped } =
+            &mut Scratch::new(self, hidden.rows, head, softcap.is_some())?;
+        let (directions, inverse_norms) = (directions.as_mut_slice(), inverse_norms.as_mut_slice());
+        invert_norms(self, head, inverse_norms);
+        for chunk in Chunk::all(self, head, softcap, hidden.rows) {
+            let targets = || targets.values[chunk.rows.clone()].iter().map(|&target| target as usize);
+            chunk.logits(hidden, logits, capped.as_mut());
+            chunk.for_each_row([logits, others], targets(), |row, _, _| logit_rows::softmax(row));
+            let multiple = match kind {
+                Emd::LowerBound => {
+                    chunk.for_each_row([logits, others], targets(), |row, out, target| {
+                        logit_rows::emd_residuals(row, inverse_norms, target, out);
+                    });
+                    chunk.product_back(others, MatMut::new(directions, chunk.rows.len(), inp).into());
+                    0.5
                 }
-                1.0
-            }
-        };
-        chunk.project(directions, others);
-        let items = targets().zip(&mut distances.data_mut()[chunk.rows.clone()]);
-        chunk.for_each_row([logits, others], items, |row, projections, (target, distance)| {
-            *distance = multiple * logit_rows::mean_cost(row, projections, inverse_norms, target);
-        });
-        chunk.backward(logits, capped.as_mut(), d_hidden);
+                Emd::Exact => {
+                    for (direction, target) in directions.chunks_mut(inp).zip(targets()) {
+                        head.weight.scaled_row(target, -inverse_norms[target], direction);
+                    }
+                    1.0
+                }
+            };
+            chunk.project(directions, others);
+            let items = targets().zip(&mut distances.data_mut()[chunk.rows.clone()]);
+            chunk.for_each_row([logits, others], items, |row, projections, (target, distance)| {
+                *distance = multiple * logit_rows::mean_cost(row, projections, inverse_norms, target);
+            });
+            chunk.backward(logits, capped.as_mut(), d_hidden);
+        }
+        Ok(())
     }
-    Ok(())
 }
 
 /// `out[v] = 1 / ‖W[v]‖`.
@@ -239,4 +240,11 @@ fn invert_norms(b: &CpuBackend, head: &FrozenLinear, out: &mut [f32]) {
             *out = 1.0 / dot(&row, &row).sqrt().max(Emd::LEAST_NORM);
         }
     });
+}
+
+impl DistanceScratch for CpuFootprint {
+    fn distances(&self, rows: usize, vocab: usize, hidden: usize, capped: bool) -> Vec<usize> {
+        let (sizes, capped) = scratch(rows, vocab, hidden, capped);
+        sizes.into_iter().chain(capped).map(bytes).collect()
+    }
 }

@@ -2,9 +2,11 @@
 
 use super::CpuBackend;
 use super::buffers::{IntegerVector, Vector};
-use super::check::{self, length};
+use super::check::length;
 use super::simd::{LANES, vectorized};
-use crate::contract::{Bucket, FLAG_NOT_FINITE, Result, Segment};
+use crate::contract::{
+    Bucket, FLAG_NOT_FINITE, FixedPointOps, Result, Segment, check_bucket, check_limit_bits, check_segments,
+};
 
 /// Number of elements in a piece of work.
 const PIECE: usize = 1 << 14;
@@ -109,69 +111,71 @@ fn batches<T>(pieces: Vec<T>, threads: usize) -> Vec<Vec<T>> {
     batches
 }
 
-pub(crate) fn accumulate(
-    b: &CpuBackend,
-    gradient: &Vector,
-    bucket: &Bucket<'_>,
-    limit_bits: u32,
-    sums: &mut IntegerVector,
-    flags: &mut IntegerVector,
-) -> Result<()> {
-    let operation = "accumulate_fixed";
-    check::bucket(operation, bucket, gradient.len(), sums.values.len())?;
-    length(operation, "flags", flags.values.len(), bucket.segments.len())?;
-    check::limit_bits(operation, limit_bits)?;
-    let segments = &bucket.segments[bucket.members.clone()];
-    let flags = &mut flags.values[bucket.members.clone()];
-    let pieces = pieces(&mut sums.values, bucket.elements.start, segments);
-    let mut met: Vec<(usize, f64)> = pieces.iter().map(|(number, _, _)| (*number, 0.0)).collect();
-    let work = batches(pieces.into_iter().zip(&mut met).collect(), b.threads.count());
-    b.threads.for_each(work, |batch| {
-        for ((number, start, sums), met) in batch {
-            let gradient = &gradient.data()[start..start + sums.len()];
-            met.1 = add_rounded(gradient, power_of_two(segments[number].exponent), sums);
+impl FixedPointOps for CpuBackend {
+    fn accumulate_fixed(
+        &self,
+        gradient: &Vector,
+        bucket: &Bucket<'_>,
+        limit_bits: u32,
+        sums: &mut IntegerVector,
+        flags: &mut IntegerVector,
+    ) -> Result<()> {
+        let operation = "accumulate_fixed";
+        check_bucket(operation, bucket, gradient.len(), sums.values.len())?;
+        length(operation, "flags", flags.values.len(), bucket.segments.len())?;
+        check_limit_bits(operation, limit_bits)?;
+        let segments = &bucket.segments[bucket.members.clone()];
+        let flags = &mut flags.values[bucket.members.clone()];
+        let pieces = pieces(&mut sums.values, bucket.elements.start, segments);
+        let mut met: Vec<(usize, f64)> = pieces.iter().map(|(number, _, _)| (*number, 0.0)).collect();
+        let work = batches(pieces.into_iter().zip(&mut met).collect(), self.threads.count());
+        self.threads.for_each(work, |batch| {
+            for ((number, start, sums), met) in batch {
+                let gradient = &gradient.data()[start..start + sums.len()];
+                met.1 = add_rounded(gradient, power_of_two(segments[number].exponent), sums);
+            }
+        });
+        for (number, largest) in met {
+            let slot = &mut flags[number];
+            *slot = (*slot).max(flag(largest, limit_bits));
         }
-    });
-    for (number, largest) in met {
-        let slot = &mut flags[number];
-        *slot = (*slot).max(flag(largest, limit_bits));
+        Ok(())
     }
-    Ok(())
-}
 
-pub(crate) fn to_gradient(
-    b: &CpuBackend,
-    sums: &IntegerVector,
-    bucket: &Bucket<'_>,
-    divisor: f64,
-    gradient: &mut Vector,
-) -> Result<()> {
-    check::bucket("fixed_to_gradient", bucket, gradient.len(), sums.values.len())?;
-    let (segments, first) = (&bucket.segments[bucket.members.clone()], bucket.elements.start);
-    let work = batches(pieces(gradient.data_mut(), 0, segments), b.threads.count());
-    b.threads.for_each(work, |batch: Vec<(usize, usize, &mut [f32])>| {
-        for (number, start, out) in batch {
-            let sums = &sums.values[start - first..][..out.len()];
-            to_floats(sums, power_of_two(-segments[number].exponent), divisor, out);
-        }
-    });
-    Ok(())
-}
+    fn fixed_to_gradient(
+        &self,
+        sums: &IntegerVector,
+        bucket: &Bucket<'_>,
+        divisor: f64,
+        gradient: &mut Vector,
+    ) -> Result<()> {
+        check_bucket("fixed_to_gradient", bucket, gradient.len(), sums.values.len())?;
+        let (segments, first) = (&bucket.segments[bucket.members.clone()], bucket.elements.start);
+        let work = batches(pieces(gradient.data_mut(), 0, segments), self.threads.count());
+        self.threads.for_each(work, |batch: Vec<(usize, usize, &mut [f32])>| {
+            for (number, start, out) in batch {
+                let sums = &sums.values[start - first..][..out.len()];
+                to_floats(sums, power_of_two(-segments[number].exponent), divisor, out);
+            }
+        });
+        Ok(())
+    }
 
-/// Infinity for a segment that contains a NaN.
-pub(crate) fn max_abs(vector: &Vector, segments: &[Segment]) -> Result<Vec<f32>> {
-    check::segments("max_abs", segments, vector.len())?;
-    Ok(segments.iter().map(|segment| largest(&vector.data()[segment.range.clone()])).collect())
-}
+    /// Infinity for a segment that contains a NaN.
+    fn max_abs(&self, vector: &Vector, segments: &[Segment]) -> Result<Vec<f32>> {
+        check_segments("max_abs", segments, vector.len())?;
+        Ok(segments.iter().map(|segment| largest(&vector.data()[segment.range.clone()])).collect())
+    }
 
-/// Sums pieces of fixed length by lanes, and adds the pieces in order.
-pub(crate) fn squared_norm(b: &CpuBackend, vector: &Vector) -> f64 {
-    let mut sums = vec![0.0; vector.len().div_ceil(PIECE)];
-    let work = batches(sums.iter_mut().zip(vector.data().chunks(PIECE)).collect(), b.threads.count());
-    b.threads.for_each(work, |batch: Vec<(&mut f64, &[f32])>| {
-        for (sum, values) in batch {
-            *sum = squares(values);
-        }
-    });
-    sums.iter().sum()
+    /// Sums pieces of fixed length by lanes, and adds the pieces in order.
+    fn squared_norm(&self, vector: &Vector) -> Result<f64> {
+        let mut sums = vec![0.0; vector.len().div_ceil(PIECE)];
+        let work = batches(sums.iter_mut().zip(vector.data().chunks(PIECE)).collect(), self.threads.count());
+        self.threads.for_each(work, |batch: Vec<(&mut f64, &[f32])>| {
+            for (sum, values) in batch {
+                *sum = squares(values);
+            }
+        });
+        Ok(sums.iter().sum())
+    }
 }

@@ -6,7 +6,7 @@ use super::check::shape;
 use super::exp::sigmoid;
 use super::simd::vectorized;
 use super::view::{View, ViewMut};
-use crate::contract::{GatedActivation, Result};
+use crate::contract::{GatedActivation, GatedOps, Result};
 
 /// sqrt(2 / pi) and the cubic coefficient of the tanh approximation of GELU.
 const GELU_SCALE: f32 = 0.797_884_6;
@@ -62,62 +62,58 @@ vectorized! {
     }
 }
 
-pub(crate) fn forward(
-    b: &CpuBackend,
-    gate: &Matrix,
-    up: &Matrix,
-    activation: GatedActivation,
-    out: &mut Matrix,
-) -> Result<()> {
-    shape("gated", "up", up, gate.rows, gate.cols)?;
-    shape("gated", "out", out, gate.rows, gate.cols)?;
-    let kernel = match activation {
-        GatedActivation::Silu => silu_gate,
-        GatedActivation::GeluTanh => gelu_gate,
-    };
-    let piece = b.threads.rows_per_piece(gate.rows, gate.cols) * gate.cols;
-    let items = out.view_mut().chunks(piece).zip(gate.view().chunks(piece).zip(up.view().chunks(piece))).collect();
-    b.threads.for_each(items, |(out, (gate, up)): (ViewMut<'_>, (View<'_>, View<'_>))| {
-        let mut scratch = [[0.0; STRETCH]; 3];
-        let [a, b, c] = &mut scratch;
-        for (mut out, (gate, up)) in out.chunks(STRETCH).zip(gate.chunks(STRETCH).zip(up.chunks(STRETCH))) {
-            let (gate, up) = (gate.f32(a), up.f32(b));
-            out.set(c, |out| kernel(gate, up, out));
-        }
-    });
-    Ok(())
-}
-
-pub(crate) fn backward(
-    b: &CpuBackend,
-    d_out: &Matrix,
-    gate: &Matrix,
-    up: &Matrix,
-    activation: GatedActivation,
-    d_gate: &mut Matrix,
-    d_up: &mut Matrix,
-) -> Result<()> {
-    let (rows, cols) = (gate.rows, gate.cols);
-    for (name, matrix) in [("d_out", d_out), ("up", up), ("d_gate", &*d_gate), ("d_up", &*d_up)] {
-        shape("gated_backward", name, matrix, rows, cols)?;
+impl GatedOps for CpuBackend {
+    fn gated(&self, gate: &Matrix, up: &Matrix, activation: GatedActivation, out: &mut Matrix) -> Result<()> {
+        shape("gated", "up", up, gate.rows, gate.cols)?;
+        shape("gated", "out", out, gate.rows, gate.cols)?;
+        let kernel = match activation {
+            GatedActivation::Silu => silu_gate,
+            GatedActivation::GeluTanh => gelu_gate,
+        };
+        let piece = self.threads.rows_per_piece(gate.rows, gate.cols) * gate.cols;
+        let items = out.view_mut().chunks(piece).zip(gate.view().chunks(piece).zip(up.view().chunks(piece))).collect();
+        self.threads.for_each(items, |(out, (gate, up)): (ViewMut<'_>, (View<'_>, View<'_>))| {
+            let mut scratch = [[0.0; STRETCH]; 3];
+            let [a, b, c] = &mut scratch;
+            for (mut out, (gate, up)) in out.chunks(STRETCH).zip(gate.chunks(STRETCH).zip(up.chunks(STRETCH))) {
+                let (gate, up) = (gate.f32(a), up.f32(b));
+                out.set(c, |out| kernel(gate, up, out));
+            }
+        });
+        Ok(())
     }
-    let kernel = match activation {
-        GatedActivation::Silu => silu_gate_backward,
-        GatedActivation::GeluTanh => gelu_gate_backward,
-    };
-    let piece = b.threads.rows_per_piece(rows, cols) * cols;
-    let inputs = d_out.view().chunks(piece).zip(gate.view().chunks(piece).zip(up.view().chunks(piece)));
-    let outputs = d_gate.view_mut().chunks(piece).zip(d_up.view_mut().chunks(piece));
-    b.threads.for_each(inputs.zip(outputs).collect(), |((d_out, (gate, up)), (d_gate, d_up))| {
-        let mut scratch = [[0.0; STRETCH]; 5];
-        let [a, b, c, d, e] = &mut scratch;
-        let inputs = d_out.chunks(STRETCH).zip(gate.chunks(STRETCH).zip(up.chunks(STRETCH)));
-        for ((d_out, (gate, up)), (mut d_gate, mut d_up)) in
-            inputs.zip(d_gate.chunks(STRETCH).zip(d_up.chunks(STRETCH)))
-        {
-            let (d_out, gate, up) = (d_out.f32(a), gate.f32(b), up.f32(c));
-            d_gate.set(d, |d_gate| d_up.set(e, |d_up| kernel(d_out, gate, up, d_gate, d_up)));
+
+    fn gated_backward(
+        &self,
+        d_out: &Matrix,
+        gate: &Matrix,
+        up: &Matrix,
+        activation: GatedActivation,
+        d_gate: &mut Matrix,
+        d_up: &mut Matrix,
+    ) -> Result<()> {
+        let (rows, cols) = (gate.rows, gate.cols);
+        for (name, matrix) in [("d_out", d_out), ("up", up), ("d_gate", &*d_gate), ("d_up", &*d_up)] {
+            shape("gated_backward", name, matrix, rows, cols)?;
         }
-    });
-    Ok(())
+        let kernel = match activation {
+            GatedActivation::Silu => silu_gate_backward,
+            GatedActivation::GeluTanh => gelu_gate_backward,
+        };
+        let piece = self.threads.rows_per_piece(rows, cols) * cols;
+        let inputs = d_out.view().chunks(piece).zip(gate.view().chunks(piece).zip(up.view().chunks(piece)));
+        let outputs = d_gate.view_mut().chunks(piece).zip(d_up.view_mut().chunks(piece));
+        self.threads.for_each(inputs.zip(outputs).collect(), |((d_out, (gate, up)), (d_gate, d_up))| {
+            let mut scratch = [[0.0; STRETCH]; 5];
+            let [a, b, c, d, e] = &mut scratch;
+            let inputs = d_out.chunks(STRETCH).zip(gate.chunks(STRETCH).zip(up.chunks(STRETCH)));
+            for ((d_out, (gate, up)), (mut d_gate, mut d_up)) in
+                inputs.zip(d_gate.chunks(STRETCH).zip(d_up.chunks(STRETCH)))
+            {
+                let (d_out, gate, up) = (d_out.f32(a), gate.f32(b), up.f32(c));
+                d_gate.set(d, |d_gate| d_up.set(e, |d_up| kernel(d_out, gate, up, d_gate, d_up)));
+            }
+        });
+        Ok(())
+    }
 }

@@ -3,17 +3,17 @@
 //! For losses, the logits never exist as a whole. The vocabulary is processed in blocks with a running softmax, as attention processes keys
 //! and values (FlashAttention, 2205.14135): the rows of the weight are both keys and values.
 
-use super::CpuBackend;
 use super::attention::{add_exponentials, exponential, row_max};
 use super::buffers::{IndexVector, Matrix, Vector};
-use super::check::{self, below, length, shape};
+use super::check::{below, length, shape};
 use super::exp::ln;
+use super::footprint::{CpuFootprint, bytes};
 use super::linear::base;
 use super::product::{Factor, MatMut, MatRef, Store, Term};
 use super::simd::{LANES, add_lanes, add_product, scale};
-use super::softcap;
 use super::view::ViewMut;
-use crate::contract::{Head, Result};
+use super::{CpuBackend, softcap};
+use crate::contract::{Head, HeadOps, HeadScratch, Result, check_softcap};
 
 /// Rows and columns of the block of logits that exists at a time: it fits into the caches.
 const ROWS: usize = 1024;
@@ -35,11 +35,6 @@ fn sums_size(rows: usize, hidden: usize) -> usize {
     rows.min(ROWS) * hidden
 }
 
-/// Sizes of the buffers that the gradient needs.
-pub(crate) fn scratch(rows: usize, vocab: usize, hidden: usize) -> [usize; 2] {
-    [logits_size(rows, vocab), sums_size(rows, hidden)]
-}
-
 /// What to compute from the logits.
 enum Wanted<'a> {
     /// Losses, and the gradient of their sum with respect to the hidden states.
@@ -48,29 +43,43 @@ enum Wanted<'a> {
     LogProbabilities,
 }
 
-pub(crate) fn cross_entropy(
-    b: &CpuBackend,
-    hidden: &Matrix,
-    head: Head<'_, CpuBackend>,
-    targets: &IndexVector,
-    losses: &mut Vector,
-    d_hidden: Option<&mut Matrix>,
-) -> Result<()> {
-    if let Some(d_hidden) = &d_hidden {
-        shape("linear_cross_entropy", "d_hidden", d_hidden, hidden.rows, hidden.cols)?;
+impl HeadOps for CpuBackend {
+    fn linear_cross_entropy(
+        &self,
+        hidden: &Matrix,
+        head: Head<'_, Self>,
+        targets: &IndexVector,
+        losses: &mut Vector,
+        d_hidden: Option<&mut Matrix>,
+    ) -> Result<()> {
+        if let Some(d_hidden) = &d_hidden {
+            shape("linear_cross_entropy", "d_hidden", d_hidden, hidden.rows, hidden.cols)?;
+        }
+        let wanted = Wanted::Losses(d_hidden);
+        by_chunks("linear_cross_entropy", self, hidden, head, targets, losses, wanted)
     }
-    let wanted = Wanted::Losses(d_hidden);
-    by_chunks("linear_cross_entropy", b, hidden, head, targets, losses, wanted)
-}
 
-pub(crate) fn log_probabilities(
-    b: &CpuBackend,
-    hidden: &Matrix,
-    head: Head<'_, CpuBackend>,
-    targets: &IndexVector,
-    out: &mut Vector,
-) -> Result<()> {
-    by_chunks("log_probabilities", b, hidden, head, targets, out, Wanted::LogProbabilities)
+    fn log_probabilities(
+        &self,
+        hidden: &Matrix,
+        head: Head<'_, Self>,
+        targets: &IndexVector,
+        out: &mut Vector,
+    ) -> Result<()> {
+        by_chunks("log_probabilities", self, hidden, head, targets, out, Wanted::LogProbabilities)
+    }
+
+    fn logits(&self, hidden: &Matrix, head: Head<'_, Self>, out: &mut Vector) -> Result<()> {
+        let Head { weight: head, softcap } = head;
+        check_softcap("logits", softcap)?;
+        shape("logits", "hidden", hidden, hidden.rows, head.inp())?;
+        length("logits", "out", out.len(), hidden.rows * head.out())?;
+        base(self, hidden.factor(), head, None, MatMut::new(out.data_mut(), hidden.rows, head.out()).into());
+        if let Some(cap) = softcap {
+            self.threads.for_each(out.data_mut().chunks_mut(head.out()).collect(), |row| softcap::forward(row, cap));
+        }
+        Ok(())
+    }
 }
 
 fn by_chunks(
@@ -83,7 +92,7 @@ fn by_chunks(
     mut wanted: Wanted<'_>,
 ) -> Result<()> {
     let (rows, inp, vocab) = (hidden.rows, head.weight.inp(), head.weight.out());
-    check::softcap(operation, head.softcap)?;
+    check_softcap(operation, head.softcap)?;
     shape(operation, "hidden", hidden, rows, inp)?;
     length(operation, "targets", targets.values.len(), rows)?;
     length(operation, "the result", out.len(), rows)?;
@@ -255,14 +264,8 @@ impl Softmax {
     }
 }
 
-pub(crate) fn logits(b: &CpuBackend, hidden: &Matrix, head: Head<'_, CpuBackend>, out: &mut Vector) -> Result<()> {
-    let Head { weight: head, softcap } = head;
-    check::softcap("logits", softcap)?;
-    shape("logits", "hidden", hidden, hidden.rows, head.inp())?;
-    length("logits", "out", out.len(), hidden.rows * head.out())?;
-    base(b, hidden.factor(), head, None, MatMut::new(out.data_mut(), hidden.rows, head.out()).into());
-    if let Some(cap) = softcap {
-        b.threads.for_each(out.data_mut().chunks_mut(head.out()).collect(), |row| softcap::forward(row, cap));
+impl HeadScratch for CpuFootprint {
+    fn cross_entropy(&self, rows: usize, vocab: usize, hidden: usize) -> Vec<usize> {
+        [logits_size(rows, vocab), sums_size(rows, hidden)].map(bytes).to_vec()
     }
-    Ok(())
 }

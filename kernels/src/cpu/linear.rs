@@ -4,19 +4,20 @@
 
 use super::CpuBackend;
 use super::buffers::{Matrix, PackingTable, Vector};
-use super::check::{self, length, shape};
+use super::check::{length, shape};
 use super::dropout::Mask;
+use super::footprint::{CpuFootprint, bytes, larger};
 use super::memory::Block;
 use super::product::{Factor, MatMut, MatRef, Output, Panels, Parallelism, Store, Term};
 use super::simd::scale_into;
 use super::view::{View, ViewMut};
 use super::weights::FrozenLinear;
-use crate::contract::{LoraPath, Result, Target};
+use crate::contract::{LinearOps, LinearScratch, LoraPath, LowRank, Result, Target, check_lora_path};
 
 /// Number of rows that are masked at a time.
-pub(crate) const MASKED_ROWS: usize = 128;
+const MASKED_ROWS: usize = 128;
 /// Number of masked rows that are added to the gradient of `A` at a time.
-pub(crate) const GRADIENT_ROWS: usize = 4 * MASKED_ROWS;
+const GRADIENT_ROWS: usize = 4 * MASKED_ROWS;
 
 /// The low-rank path of a call, with checked shapes.
 struct Adapter<'a> {
@@ -36,7 +37,7 @@ impl<'a> Adapter<'a> {
     ) -> Result<Self> {
         let all = path.parameters.data();
         let (shape, tokens) = ((weight.out(), weight.inp()), PackingTable::tokens);
-        check::lora_path(operation, path, all.len(), shape, rows, tokens)?;
+        check_lora_path(operation, path, all.len(), shape, rows, tokens)?;
         Ok(Self {
             a: &all[path.a.clone()],
             b: &all[path.b.clone()],
@@ -58,27 +59,78 @@ impl<'a> Adapter<'a> {
     }
 }
 
-pub(crate) fn forward(
-    b: &CpuBackend,
-    x: &Matrix,
-    weight: &FrozenLinear,
-    lora: Option<(&LoraPath<'_, CpuBackend>, &mut Vector)>,
-    y: &mut Matrix,
-) -> Result<()> {
-    let (rows, inp, out) = (x.rows, weight.inp(), weight.out());
-    shape("linear", "x", x, rows, inp)?;
-    shape("linear", "y", y, rows, out)?;
-    let Some((path, down)) = lora else {
-        base(b, x.factor(), weight, None, y.output());
-        return Ok(());
-    };
-    let adapter = Adapter::new("linear", path, weight, rows)?;
-    length("linear", "down", down.len(), rows * adapter.rank)?;
-    project_down(b, x, &adapter, down.data_mut())?;
-    let (down, up) = (MatRef::new(down.data(), rows, adapter.rank), adapter.scaled_b(b)?);
-    let up = MatRef::new(up.as_slice(), out, adapter.rank);
-    base(b, x.factor(), weight, Some([down, up]), y.output());
-    Ok(())
+impl LinearOps for CpuBackend {
+    fn linear(
+        &self,
+        x: &Matrix,
+        weight: &FrozenLinear,
+        lora: Option<(&LoraPath<'_, Self>, &mut Vector)>,
+        y: &mut Matrix,
+    ) -> Result<()> {
+        let (rows, inp, out) = (x.rows, weight.inp(), weight.out());
+        shape("linear", "x", x, rows, inp)?;
+        shape("linear", "y", y, rows, out)?;
+        let Some((path, down)) = lora else {
+            base(self, x.factor(), weight, None, y.output());
+            return Ok(());
+        };
+        let adapter = Adapter::new("linear", path, weight, rows)?;
+        length("linear", "down", down.len(), rows * adapter.rank)?;
+        project_down(self, x, &adapter, down.data_mut())?;
+        let (down, up) = (MatRef::new(down.data(), rows, adapter.rank), adapter.scaled_b(self)?);
+        let up = MatRef::new(up.as_slice(), out, adapter.rank);
+        base(self, x.factor(), weight, Some([down, up]), y.output());
+        Ok(())
+    }
+
+    fn linear_backward(
+        &self,
+        d_y: &Matrix,
+        x: &Matrix,
+        weight: &FrozenLinear,
+        lora: Option<(&LoraPath<'_, Self>, &Vector, &mut Vector)>,
+        d_x: Option<Target<'_, Matrix>>,
+    ) -> Result<()> {
+        let (rows, inp, out) = (x.rows, weight.inp(), weight.out());
+        shape("linear_backward", "x", x, rows, inp)?;
+        shape("linear_backward", "d_y", d_y, rows, out)?;
+        let d_x = d_x.map(open);
+        if let Some((_, d_x)) = &d_x {
+            shape("linear_backward", "d_x", d_x, rows, inp)?;
+        }
+        let Some((path, down, d_parameters)) = lora else {
+            if let Some((store, d_x)) = d_x {
+                base_gradient(self, d_y.factor(), weight, None, store, d_x.output());
+            }
+            return Ok(());
+        };
+        let adapter = Adapter::new("linear_backward", path, weight, rows)?;
+        length("linear_backward", "down", down.len(), rows * adapter.rank)?;
+        length("linear_backward", "d_parameters", d_parameters.len(), path.parameters.len())?;
+        let d_parameters = d_parameters.data_mut();
+        gradient_of_b(self, d_y, down, &adapter, &mut d_parameters[path.b.clone()])?;
+        let mut d_down = self.memory.take(rows * adapter.rank, "the gradient of a low-rank projection")?;
+        {
+            let up = adapter.scaled_b(self)?;
+            let d_down = MatMut::new(d_down.as_mut_slice(), rows, adapter.rank);
+            let up = MatRef::new(up.as_slice(), out, adapter.rank);
+            self.products(d_down, Store::Overwrite, &[Term::new(d_y.factor(), up)]);
+        }
+        let d_down = MatRef::new(d_down.as_slice(), rows, adapter.rank);
+        gradient_of_a(self, x, &adapter, d_down, &mut d_parameters[path.a.clone()])?;
+        match (d_x, adapter.mask) {
+            (None, _) => Ok(()),
+            (Some((store, d_x)), None) => {
+                let low_rank = Term::precise(d_down, adapter.a(inp));
+                base_gradient(self, d_y.factor(), weight, Some(low_rank), store, d_x.output());
+                Ok(())
+            }
+            (Some((store, d_x)), Some(mask)) => {
+                base_gradient(self, d_y.factor(), weight, None, store, d_x.output());
+                add_masked_gradient(self, &adapter, mask, d_down, d_x)
+            }
+        }
+    }
 }
 
 /// `y = x Wᵀ + bias`, and what a low-rank path adds: the product of `down`, `[T, rank]`, and `upᵀ`, `[rank, out]`.
@@ -145,55 +197,6 @@ fn project_down(b: &CpuBackend, x: &Matrix, adapter: &Adapter<'_>, down: &mut [f
         );
         Ok(())
     })
-}
-
-pub(crate) fn backward(
-    b: &CpuBackend,
-    d_y: &Matrix,
-    x: &Matrix,
-    weight: &FrozenLinear,
-    lora: Option<(&LoraPath<'_, CpuBackend>, &Vector, &mut Vector)>,
-    d_x: Option<Target<'_, Matrix>>,
-) -> Result<()> {
-    let (rows, inp, out) = (x.rows, weight.inp(), weight.out());
-    shape("linear_backward", "x", x, rows, inp)?;
-    shape("linear_backward", "d_y", d_y, rows, out)?;
-    let d_x = d_x.map(open);
-    if let Some((_, d_x)) = &d_x {
-        shape("linear_backward", "d_x", d_x, rows, inp)?;
-    }
-    let Some((path, down, d_parameters)) = lora else {
-        if let Some((store, d_x)) = d_x {
-            base_gradient(b, d_y.factor(), weight, None, store, d_x.output());
-        }
-        return Ok(());
-    };
-    let adapter = Adapter::new("linear_backward", path, weight, rows)?;
-    length("linear_backward", "down", down.len(), rows * adapter.rank)?;
-    length("linear_backward", "d_parameters", d_parameters.len(), path.parameters.len())?;
-    let d_parameters = d_parameters.data_mut();
-    gradient_of_b(b, d_y, down, &adapter, &mut d_parameters[path.b.clone()])?;
-    let mut d_down = b.memory.take(rows * adapter.rank, "the gradient of a low-rank projection")?;
-    {
-        let up = adapter.scaled_b(b)?;
-        let d_down = MatMut::new(d_down.as_mut_slice(), rows, adapter.rank);
-        let up = MatRef::new(up.as_slice(), out, adapter.rank);
-        b.products(d_down, Store::Overwrite, &[Term::new(d_y.factor(), up)]);
-    }
-    let d_down = MatRef::new(d_down.as_slice(), rows, adapter.rank);
-    gradient_of_a(b, x, &adapter, d_down, &mut d_parameters[path.a.clone()])?;
-    match (d_x, adapter.mask) {
-        (None, _) => Ok(()),
-        (Some((store, d_x)), None) => {
-            let low_rank = Term::precise(d_down, adapter.a(inp));
-            base_gradient(b, d_y.factor(), weight, Some(low_rank), store, d_x.output());
-            Ok(())
-        }
-        (Some((store, d_x)), Some(mask)) => {
-            base_gradient(b, d_y.factor(), weight, None, store, d_x.output());
-            add_masked_gradient(b, &adapter, mask, d_down, d_x)
-        }
-    }
 }
 
 /// `d_x = d_y W` and what a low-rank path adds, or adds them to it.
@@ -275,4 +278,18 @@ fn add_masked_gradient(
         mask.add(first, through.as_slice(), inp, d_x);
         Ok(())
     })
+}
+
+impl LinearScratch for CpuFootprint {
+    fn linear(&self, path: &LowRank) -> Vec<usize> {
+        let (piece, scaled_b) = (MASKED_ROWS.min(path.rows), bytes(path.out * path.rank));
+        let masked = if path.drops { bytes(piece * path.inp) } else { 0 };
+        larger(self.each_thread(path.rows.div_ceil(piece), &[masked]), vec![scaled_b])
+    }
+
+    fn linear_backward(&self, path: &LowRank) -> Vec<usize> {
+        let d_down = bytes(path.rows * path.rank);
+        let of_a = if path.drops { bytes(GRADIENT_ROWS.min(path.rows) * path.inp) } else { 0 };
+        [vec![d_down], larger(vec![of_a], self.linear(path))].concat()
+    }
 }

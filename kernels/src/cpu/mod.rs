@@ -1,6 +1,6 @@
 //! The CPU backend. Frozen weights and activations are stored as f32 or bf16; sums are f32.
 //!
-//! There is one module per family of operations. Matrix products are in [`product`]; all other operations are fused loops, compiled for
+//! There is one module per subject of the contract. Matrix products are in [`product`]; all other operations are fused loops, compiled for
 //! several instruction sets ([`simd`]). Threads share the work in a few large pieces. Every sum has a fixed order, so the bits do not
 //! depend on the number of threads.
 
@@ -8,7 +8,6 @@ mod attention;
 mod attention_backward;
 mod attention_cached;
 mod attention_keys;
-mod backend;
 mod buffers;
 mod distances;
 mod dropout;
@@ -41,9 +40,8 @@ pub use exp::sigmoid;
 pub use footprint::CpuFootprint;
 pub use weights::{FrozenLinear, RotaryTable, Table};
 
-use crate::Storage;
-use crate::check;
-use crate::contract::Result;
+use crate::contract::{Backend, Result};
+use crate::{Storage, check};
 pub use product::Isa;
 use product::{Output, Parallelism, Store, Term};
 use std::sync::Arc;
@@ -150,5 +148,24 @@ impl CpuBackend {
     /// A product, computed by the threads that `parallelism` names.
     fn product<'a>(&self, parallelism: Parallelism<'_>, c: impl Into<Output<'a>>, store: Store<'_>, term: Term<'_>) {
         product::sum_of_products(self.isa, parallelism, c, store, &[term]);
+    }
+}
+
+impl Backend for CpuBackend {
+    fn name(&self) -> &'static str {
+        "cpu"
+    }
+
+    fn arithmetic(&self) -> Result<String> {
+        Ok(format!("cpu {}; {}", self.storage.suffix(), self.isa.arithmetic()))
+    }
+
+    fn shares_prefixes(&self) -> bool {
+        true
+    }
+
+    /// Does nothing: calls take effect before they return.
+    fn synchronize(&self) -> Result<()> {
+        Ok(())
     }
 }

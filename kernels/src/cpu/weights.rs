@@ -1,11 +1,12 @@
 //! Frozen weights.
 
-use super::check::{self, length};
+use super::CpuBackend;
+use super::check::{ensure, length};
 use super::memory::Memory;
 use super::product::{EncodedMatrix, Factor, Panels};
 use super::simd::{dot, scale as scale_all, scale_into, vectorized, wide, widened_dot};
 use super::view::{View, round};
-use crate::contract::Result;
+use crate::contract::{FrozenWeights, Result, check_weight};
 use crate::frozen_weight::Values;
 use crate::{FrozenWeight, Storage};
 use half::bf16;
@@ -41,7 +42,7 @@ impl Table {
         cols: usize,
         storage: Storage,
     ) -> Result<Self> {
-        check::weight(operation, &weight, rows, cols)?;
+        check_weight(operation, &weight, rows, cols)?;
         let weight = match (weight.storage(), storage) {
             (Storage::F32, Storage::Bf16) => rounded(&weight)?,
             _ => weight,
@@ -115,21 +116,6 @@ pub struct FrozenLinear {
 }
 
 impl FrozenLinear {
-    pub(crate) fn new(
-        weight: FrozenWeight,
-        out: usize,
-        inp: usize,
-        bias: Option<&[f32]>,
-        storage: Storage,
-        with_panels: bool,
-    ) -> Result<Self> {
-        let weight = Table::new("pack_linear", weight, out, inp, storage)?;
-        if let Some(bias) = bias {
-            length("pack_linear", "the bias", bias.len(), out)?;
-        }
-        Self::of(weight, bias.map(<[f32]>::to_vec), with_panels)
-    }
-
     /// A layer with these weights, which are packed if `with_panels` is set.
     pub(crate) fn of(weight: Table, bias: Option<Vec<f32>>, with_panels: bool) -> Result<Self> {
         let panels = with_panels.then(|| Panels::new(weight.factor())).transpose()?;
@@ -154,15 +140,43 @@ pub struct RotaryTable {
 }
 
 impl RotaryTable {
-    pub(crate) fn new(cos: &[f32], sin: &[f32], half: usize) -> Result<Self> {
-        length("upload_rotary", "sin", sin.len(), cos.len())?;
-        super::check::ensure(half > 0 && cos.len().is_multiple_of(half), "upload_rotary", || {
-            format!("{} angles do not make rows of {half}", cos.len())
-        })?;
-        Ok(Self { cos: cos.to_vec(), sin: sin.to_vec(), half })
-    }
-
     pub(crate) fn positions(&self) -> usize {
         self.cos.len() / self.half
+    }
+}
+
+impl FrozenWeights for CpuBackend {
+    type Linear = FrozenLinear;
+    type Embedding = Table;
+    type Rotary = RotaryTable;
+
+    fn pack_linear(
+        &self,
+        weight: impl Into<FrozenWeight>,
+        out: usize,
+        inp: usize,
+        bias: Option<&[f32]>,
+    ) -> Result<FrozenLinear> {
+        let weight = Table::new("pack_linear", weight.into(), out, inp, self.storage)?;
+        if let Some(bias) = bias {
+            length("pack_linear", "the bias", bias.len(), out)?;
+        }
+        FrozenLinear::of(weight, bias.map(<[f32]>::to_vec), self.packs_weights)
+    }
+
+    fn pack_embedding(&self, table: impl Into<FrozenWeight>, vocab: usize, hidden: usize) -> Result<Table> {
+        Table::new("pack_embedding", table.into(), vocab, hidden, self.storage)
+    }
+
+    fn tied_head(&self, table: &Table) -> Result<FrozenLinear> {
+        FrozenLinear::of(table.clone(), None, self.packs_weights)
+    }
+
+    fn upload_rotary(&self, cos: &[f32], sin: &[f32], half: usize) -> Result<RotaryTable> {
+        length("upload_rotary", "sin", sin.len(), cos.len())?;
+        ensure(half > 0 && cos.len().is_multiple_of(half), "upload_rotary", || {
+            format!("{} angles do not make rows of {half}", cos.len())
+        })?;
+        Ok(RotaryTable { cos: cos.to_vec(), sin: sin.to_vec(), half })
     }
 }

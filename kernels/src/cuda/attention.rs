@@ -4,12 +4,14 @@
 //! everything else (`kernels/cuda/attention_forward.cuh` and `attention_plain.cuh`). Blocks find their sequence on the device, so a packing
 //! needs no list of work: the grid has room for the tiles of every sequence.
 
-use super::CudaBackend;
 use super::arguments::{Arg, Grid};
 use super::buffers::{Cache, Matrix, Packing, Vector};
 use super::check::ensure;
-use super::{Storage, check};
-use crate::contract::{AttentionShape, Result};
+use super::{CudaBackend, CudaFootprint, Storage};
+use crate::contract::{
+    AttentionBackwardOps, AttentionBackwardScratch, AttentionOps, AttentionScratch, AttentionShape, Decoding, Result,
+    check_append_to_cache, check_attention, check_attention_cached, check_attention_shape,
+};
 use std::ops::Range;
 
 /// `NO_WINDOW` of attention.cuh: more than any sequence is long.
@@ -139,76 +141,114 @@ fn plain_tiles(channels: usize, tiles: usize, tables: usize) -> usize {
     (tiles * 16 * (channels | 1) + tables * 16 * 16) * size_of::<f32>()
 }
 
-#[allow(clippy::too_many_arguments)]
-pub(super) fn forward(
-    b: &CudaBackend,
-    q: &Matrix,
-    k: &Matrix,
-    v: &Matrix,
-    packing: &Packing,
-    shape: &AttentionShape,
-    out: &mut Matrix,
-    log_sum_exp: &mut Vector,
-) -> Result<()> {
-    const OPERATION: &str = "attention";
-    let (queries, keys) = ([("q", q), ("out", &*out)], [("k", k), ("v", v)]);
-    check::attention(OPERATION, shape, packing.tokens(), &queries, &keys, log_sum_exp.len())?;
-    let program = Program::of(OPERATION, b.storage(), shape)?;
-    let grid = program.packed(packing, shape.heads, program.forward());
-    let mut args: Vec<Arg> =
-        vec![q.into(), k.into(), v.into(), (&packing.bounds).into(), Arg::U32(packing.sequences as u32)];
-    args.extend(program.shape_args(shape));
-    args.extend([Arg::from(out), Arg::from(log_sum_exp)]);
-    b.launch("attention", &program.kernel("attention"), true, grid, &args)
+impl AttentionOps for CudaBackend {
+    fn attention(
+        &self,
+        q: &Matrix,
+        k: &Matrix,
+        v: &Matrix,
+        packing: &Packing,
+        shape: &AttentionShape,
+        out: &mut Matrix,
+        log_sum_exp: &mut Vector,
+    ) -> Result<()> {
+        const OPERATION: &str = "attention";
+        let (queries, keys) = ([("q", q), ("out", &*out)], [("k", k), ("v", v)]);
+        check_attention(OPERATION, shape, packing.tokens(), &queries, &keys, log_sum_exp.len())?;
+        let program = Program::of(OPERATION, self.storage(), shape)?;
+        let grid = program.packed(packing, shape.heads, program.forward());
+        let mut args: Vec<Arg> =
+            vec![q.into(), k.into(), v.into(), (&packing.bounds).into(), Arg::U32(packing.sequences as u32)];
+        args.extend(program.shape_args(shape));
+        args.extend([Arg::from(out), Arg::from(log_sum_exp)]);
+        self.launch("attention", &program.kernel("attention"), true, grid, &args)
+    }
 }
 
 /// Bytes of the statistics of each token and head that the kernels of the backward pass share.
-pub(super) fn statistics_bytes(tokens: usize, shape: &AttentionShape) -> usize {
+fn statistics_bytes(tokens: usize, shape: &AttentionShape) -> usize {
     2 * tokens * shape.heads * size_of::<f32>()
 }
 
-#[allow(clippy::too_many_arguments)]
-pub(super) fn backward(
-    b: &CudaBackend,
-    d_out: &Matrix,
-    q: &Matrix,
-    k: &Matrix,
-    v: &Matrix,
-    out: &Matrix,
-    log_sum_exp: &Vector,
-    packing: &Packing,
-    shape: &AttentionShape,
-    d_q: &mut Matrix,
-    d_k: &mut Matrix,
-    d_v: &mut Matrix,
-) -> Result<()> {
-    const OPERATION: &str = "attention_backward";
-    let queries = [("d_out", d_out), ("q", q), ("out", out), ("d_q", &*d_q)];
-    let keys = [("k", k), ("v", v), ("d_k", &*d_k), ("d_v", &*d_v)];
-    check::attention(OPERATION, shape, packing.tokens(), &queries, &keys, log_sum_exp.len())?;
-    let program = Program::of(OPERATION, b.storage(), shape)?;
+impl AttentionBackwardOps for CudaBackend {
+    fn attention_backward(
+        &self,
+        d_out: &Matrix,
+        q: &Matrix,
+        k: &Matrix,
+        v: &Matrix,
+        out: &Matrix,
+        log_sum_exp: &Vector,
+        packing: &Packing,
+        shape: &AttentionShape,
+        d_q: &mut Matrix,
+        d_k: &mut Matrix,
+        d_v: &mut Matrix,
+    ) -> Result<()> {
+        const OPERATION: &str = "attention_backward";
+        let queries = [("d_out", d_out), ("q", q), ("out", out), ("d_q", &*d_q)];
+        let keys = [("k", k), ("v", v), ("d_k", &*d_k), ("d_v", &*d_v)];
+        check_attention(OPERATION, shape, packing.tokens(), &queries, &keys, log_sum_exp.len())?;
+        let program = Program::of(OPERATION, self.storage(), shape)?;
 
-    let items = packing.tokens() * shape.heads;
-    let statistics = b.scratch(statistics_bytes(packing.tokens(), shape), "the statistics of attention")?;
-    let tokens = Arg::U32(packing.tokens() as u32);
-    let (team, threads) = DELTA;
-    let mut args: Vec<Arg> = vec![d_out.into(), out.into(), log_sum_exp.into(), tokens];
-    args.extend([Arg::U32(shape.heads as u32), Arg::U32(shape.head_dim as u32), (&statistics).into()]);
-    b.launch(OPERATION, "attention_delta", true, Grid::elements(items * team, threads), &args)?;
+        let items = packing.tokens() * shape.heads;
+        let statistics = self.scratch(statistics_bytes(packing.tokens(), shape), "the statistics of attention")?;
+        let tokens = Arg::U32(packing.tokens() as u32);
+        let (team, threads) = DELTA;
+        let mut args: Vec<Arg> = vec![d_out.into(), out.into(), log_sum_exp.into(), tokens];
+        args.extend([Arg::U32(shape.heads as u32), Arg::U32(shape.head_dim as u32), (&statistics).into()]);
+        self.launch(OPERATION, "attention_delta", true, Grid::elements(items * team, threads), &args)?;
 
-    let mut args: Vec<Arg> = vec![d_out.into(), q.into(), k.into(), v.into(), (&statistics).into(), tokens];
-    args.extend([Arg::from(&packing.bounds), Arg::U32(packing.sequences as u32)]);
-    args.extend(program.shape_args(shape));
-    let with = |gradients: &[Arg]| [&args[..], gradients].concat();
-    let grid = program.packed(packing, shape.heads, program.query_gradient());
-    b.launch(OPERATION, &program.kernel("attention_query_gradient"), true, grid, &with(&[d_q.into()]))?;
-    let grid = program.packed(packing, shape.kv_heads, program.key_gradients());
-    b.launch(OPERATION, &program.kernel("attention_key_gradients"), true, grid, &with(&[d_k.into(), d_v.into()]))
+        let mut args: Vec<Arg> = vec![d_out.into(), q.into(), k.into(), v.into(), (&statistics).into(), tokens];
+        args.extend([Arg::from(&packing.bounds), Arg::U32(packing.sequences as u32)]);
+        args.extend(program.shape_args(shape));
+        let with = |gradients: &[Arg]| [&args[..], gradients].concat();
+        let grid = program.packed(packing, shape.heads, program.query_gradient());
+        self.launch(OPERATION, &program.kernel("attention_query_gradient"), true, grid, &with(&[d_q.into()]))?;
+        let grid = program.packed(packing, shape.kv_heads, program.key_gradients());
+        self.launch(OPERATION, &program.kernel("attention_key_gradients"), true, grid, &with(&[d_k.into(), d_v.into()]))
+    }
 }
 
-pub(super) fn append(b: &CudaBackend, k: &Matrix, v: &Matrix, cache: &mut Cache) -> Result<()> {
-    check::append_to_cache(k, v, cache.room())?;
-    append_rows(b, [k, v], 0..k.rows, cache)
+impl Decoding for CudaBackend {
+    type KvCache = Cache;
+
+    fn kv_cache(&self, capacity: usize, shape: &AttentionShape) -> Result<Cache> {
+        check_attention_shape("kv_cache", shape)?;
+        let cols = shape.kv_heads * shape.head_dim;
+        let bytes = capacity * cols * self.storage().bytes();
+        let (keys, values) = (self.scratch(bytes, "a key cache")?, self.scratch(bytes, "a value cache")?);
+        Ok(Cache { keys, values, len: 0, capacity, cols })
+    }
+
+    fn append_to_cache(&self, k: &Matrix, v: &Matrix, cache: &mut Cache) -> Result<()> {
+        check_append_to_cache(k, v, cache.room())?;
+        append_rows(self, [k, v], 0..k.rows, cache)
+    }
+
+    fn attention_cached(
+        &self,
+        q: &Matrix,
+        k: &Matrix,
+        v: &Matrix,
+        cache: &mut Cache,
+        shape: &AttentionShape,
+        out: &mut Matrix,
+    ) -> Result<()> {
+        cached(self, [q, k, v], q.rows, &mut [cache], shape, out)
+    }
+
+    fn attention_cached_each(
+        &self,
+        q: &Matrix,
+        k: &Matrix,
+        v: &Matrix,
+        caches: &mut [&mut Cache],
+        shape: &AttentionShape,
+        out: &mut Matrix,
+    ) -> Result<()> {
+        cached(self, [q, k, v], 1, caches, shape, out)
+    }
 }
 
 fn append_rows(b: &CudaBackend, [k, v]: [&Matrix; 2], rows: Range<usize>, cache: &mut Cache) -> Result<()> {
@@ -226,7 +266,7 @@ fn address(b: &CudaBackend, matrix: &Matrix, row: usize) -> u64 {
 }
 
 /// Each cache gets `rows` consecutive rows, and a launch of its own.
-pub(super) fn cached(
+fn cached(
     b: &CudaBackend,
     [q, k, v]: [&Matrix; 3],
     rows: usize,
@@ -235,7 +275,7 @@ pub(super) fn cached(
     out: &mut Matrix,
 ) -> Result<()> {
     const OPERATION: &str = "attention_cached";
-    check::attention_cached(shape, [q, k, v, out], rows, caches.iter().map(|cache| cache.room()))?;
+    check_attention_cached(shape, [q, k, v, out], rows, caches.iter().map(|cache| cache.room()))?;
     let program = Program::of(OPERATION, b.storage(), shape)?;
     let block = program.forward();
     let grid = program.grid(rows.div_ceil(block.rows), shape.heads, block);
@@ -249,6 +289,18 @@ pub(super) fn cached(
         b.launch(OPERATION, &program.kernel("attention_cached"), true, grid, &args)?;
     }
     Ok(())
+}
+
+impl AttentionScratch for CudaFootprint {
+    fn attention(&self, _: usize, _: &AttentionShape) -> Vec<usize> {
+        Vec::new()
+    }
+}
+
+impl AttentionBackwardScratch for CudaFootprint {
+    fn attention_backward(&self, tokens: usize, shape: &AttentionShape) -> Vec<usize> {
+        vec![statistics_bytes(tokens, shape)]
+    }
 }
 
 #[cfg(test)]

@@ -4,17 +4,17 @@
 
 use super::blas::View;
 use super::buffers::{IndexVector, Matrix, Vector};
-use super::check::{self, length, shape};
+use super::check::{length, shape};
 use super::memory::Buffer;
 use super::team::{self, Team};
 use super::weights::FrozenLinear;
-use super::{Arg, CudaBackend, Grid, Storage, head, linear, rows};
-use crate::contract::{Divergence, Emd, Head, Result};
+use super::{Arg, CudaBackend, CudaFootprint, Grid, Storage, head, linear, rows};
+use crate::contract::{DistanceOps, DistanceScratch, Divergence, Emd, Head, Result, check_distance, check_softcap};
 
 const FILE: &str = "distances";
 
 /// Bytes of the buffers of a [`Scratch`].
-pub(super) fn scratch(rows: usize, vocab: usize, hidden: usize, storage: Storage) -> ([usize; 4], Option<usize>) {
+fn scratch(rows: usize, vocab: usize, hidden: usize, storage: Storage) -> ([usize; 4], Option<usize>) {
     let head::Scratch { rows, logits, gradients } = head::Scratch::new(rows, vocab, storage, true);
     ([logits, logits, rows * hidden * storage.bytes(), vocab * size_of::<f32>()], gradients)
 }
@@ -103,80 +103,88 @@ impl<'a> Chunk<'a> {
     }
 }
 
-pub(super) fn divergence(
-    b: &CudaBackend,
-    hidden: &Matrix,
-    reference: &Matrix,
-    head: Head<'_, CudaBackend>,
-    kind: Divergence,
-    losses: &mut Vector,
-    d_hidden: &mut Matrix,
-) -> Result<()> {
-    let Head { weight: head, softcap } = head;
-    check::softcap("linear_divergence", softcap)?;
-    check::distance("linear_divergence", hidden, head.inp(), losses.len(), d_hidden)?;
-    shape("linear_divergence", "reference", reference, hidden.rows, hidden.cols)?;
-    let scratch = Scratch::new(b, hidden.rows, head)?;
-    let Scratch { logits, others, directions, .. } = &scratch;
-    let (stored, vocab, cap) = (scratch.stored(), Arg::U32(head.out() as u32), head::cap_argument(softcap));
-    for chunk in Chunk::all(b, head, softcap, hidden.rows) {
-        let out = Arg::Ptr(losses.at(chunk.first));
-        if kind == Divergence::Mse && softcap.is_none() {
-            // Without a cap the logits are linear, so one product gives their differences.
-            let [x, y] = [hidden, reference].map(|matrix| Arg::Ptr(chunk.of(matrix).ptr));
-            let len = chunk.count * hidden.cols;
-            let args = [x, y, directions.into(), (len as u64).into()];
-            b.launch(FILE, "subtract", true, Grid::elements(len, team::THREADS), &args)?;
-            chunk.project(directions, logits)?;
-        } else {
-            chunk.logits(hidden, logits)?;
-            chunk.logits(reference, others)?;
-        }
-        let kernel = match kind {
-            Divergence::Mse => "mean_square",
-            Divergence::Kl => "kl_divergence",
-        };
-        chunk.launch(kernel, &[logits.into(), others.into(), out, stored.into(), vocab, cap])?;
-        chunk.product_back(stored, chunk.of(d_hidden))?;
-    }
-    Ok(())
-}
-
-pub(super) fn emd(
-    b: &CudaBackend,
-    hidden: &Matrix,
-    head: Head<'_, CudaBackend>,
-    targets: &IndexVector,
-    kind: Emd,
-    distances: &mut Vector,
-    d_hidden: &mut Matrix,
-) -> Result<()> {
-    let Head { weight: head, softcap } = head;
-    check::softcap("linear_emd", softcap)?;
-    check::distance("linear_emd", hidden, head.inp(), distances.len(), d_hidden)?;
-    length("linear_emd", "targets", targets.len, hidden.rows)?;
-    targets.below("linear_emd", "targets", head.out())?;
-    let scratch = Scratch::new(b, hidden.rows, head)?;
-    let Scratch { logits, others, directions, inverse_norms, .. } = &scratch;
-    let (stored, vocab, cap) = (scratch.stored(), Arg::U32(head.out() as u32), head::cap_argument(softcap));
-    invert_norms(b, head, inverse_norms)?;
-    for chunk in Chunk::all(b, head, softcap, hidden.rows) {
-        let targets = Arg::Ptr(targets.buffer.ptr() + (chunk.first * size_of::<u32>()) as u64);
-        chunk.logits(hidden, logits)?;
-        match kind {
-            Emd::LowerBound => {
-                chunk.launch("emd_residuals", &[logits.into(), inverse_norms.into(), targets, stored.into(), vocab])?;
-                chunk.product_back(stored, chunk.directions(directions))?;
+impl DistanceOps for CudaBackend {
+    fn linear_divergence(
+        &self,
+        hidden: &Matrix,
+        reference: &Matrix,
+        head: Head<'_, Self>,
+        kind: Divergence,
+        losses: &mut Vector,
+        d_hidden: &mut Matrix,
+    ) -> Result<()> {
+        let Head { weight: head, softcap } = head;
+        check_softcap("linear_divergence", softcap)?;
+        check_distance("linear_divergence", hidden, head.inp(), losses.len(), d_hidden)?;
+        shape("linear_divergence", "reference", reference, hidden.rows, hidden.cols)?;
+        let scratch = Scratch::new(self, hidden.rows, head)?;
+        let Scratch { logits, others, directions, .. } = &scratch;
+        let (stored, vocab, cap) = (scratch.stored(), Arg::U32(head.out() as u32), head::cap_argument(softcap));
+        for chunk in Chunk::all(self, head, softcap, hidden.rows) {
+            let out = Arg::Ptr(losses.at(chunk.first));
+            if kind == Divergence::Mse && softcap.is_none() {
+                // Without a cap the logits are linear, so one product gives their differences.
+                let [x, y] = [hidden, reference].map(|matrix| Arg::Ptr(chunk.of(matrix).ptr));
+                let len = chunk.count * hidden.cols;
+                let args = [x, y, directions.into(), (len as u64).into()];
+                self.launch(FILE, "subtract", true, Grid::elements(len, team::THREADS), &args)?;
+                chunk.project(directions, logits)?;
+            } else {
+                chunk.logits(hidden, logits)?;
+                chunk.logits(reference, others)?;
             }
-            Emd::Exact => rows::scaled_gather(b, head.weight.data.ptr(), targets, 1.0, chunk.directions(directions))?,
+            let kernel = match kind {
+                Divergence::Mse => "mean_square",
+                Divergence::Kl => "kl_divergence",
+            };
+            chunk.launch(kernel, &[logits.into(), others.into(), out, stored.into(), vocab, cap])?;
+            chunk.product_back(stored, chunk.of(d_hidden))?;
         }
-        chunk.project(directions, others)?;
-        let (out, exact) = (Arg::Ptr(distances.at(chunk.first)), Arg::U32((kind == Emd::Exact).into()));
-        let args = [logits.into(), others.into(), inverse_norms.into(), targets, out, stored.into(), vocab, exact, cap];
-        chunk.launch("emd", &args)?;
-        chunk.product_back(stored, chunk.of(d_hidden))?;
+        Ok(())
     }
-    Ok(())
+
+    fn linear_emd(
+        &self,
+        hidden: &Matrix,
+        head: Head<'_, Self>,
+        targets: &IndexVector,
+        kind: Emd,
+        distances: &mut Vector,
+        d_hidden: &mut Matrix,
+    ) -> Result<()> {
+        let Head { weight: head, softcap } = head;
+        check_softcap("linear_emd", softcap)?;
+        check_distance("linear_emd", hidden, head.inp(), distances.len(), d_hidden)?;
+        length("linear_emd", "targets", targets.len, hidden.rows)?;
+        targets.below("linear_emd", "targets", head.out())?;
+        let scratch = Scratch::new(self, hidden.rows, head)?;
+        let Scratch { logits, others, directions, inverse_norms, .. } = &scratch;
+        let (stored, vocab, cap) = (scratch.stored(), Arg::U32(head.out() as u32), head::cap_argument(softcap));
+        invert_norms(self, head, inverse_norms)?;
+        for chunk in Chunk::all(self, head, softcap, hidden.rows) {
+            let targets = Arg::Ptr(targets.buffer.ptr() + (chunk.first * size_of::<u32>()) as u64);
+            chunk.logits(hidden, logits)?;
+            match kind {
+                Emd::LowerBound => {
+                    chunk.launch(
+                        "emd_residuals",
+                        &[logits.into(), inverse_norms.into(), targets, stored.into(), vocab],
+                    )?;
+                    chunk.product_back(stored, chunk.directions(directions))?;
+                }
+                Emd::Exact => {
+                    rows::scaled_gather(self, head.weight.data.ptr(), targets, 1.0, chunk.directions(directions))?
+                }
+            }
+            chunk.project(directions, others)?;
+            let (out, exact) = (Arg::Ptr(distances.at(chunk.first)), Arg::U32((kind == Emd::Exact).into()));
+            let args =
+                [logits.into(), others.into(), inverse_norms.into(), targets, out, stored.into(), vocab, exact, cap];
+            chunk.launch("emd", &args)?;
+            chunk.product_back(stored, chunk.of(d_hidden))?;
+        }
+        Ok(())
+    }
 }
 
 /// `out[v] = 1 / ‖W[v]‖`.
@@ -185,4 +193,11 @@ fn invert_norms(b: &CudaBackend, head: &FrozenLinear, out: &Buffer) -> Result<()
     let [rows, cols] = [head.out(), head.inp()].map(|len| Arg::U32(len as u32));
     let args = [Arg::Ptr(head.weight.data.ptr()), out.into(), rows, cols, Emd::LEAST_NORM.into(), team.bits.into()];
     b.launch(FILE, "invert_norms", true, team.grid(head.out(), 1), &args)
+}
+
+impl DistanceScratch for CudaFootprint {
+    fn distances(&self, rows: usize, vocab: usize, hidden: usize, _: bool) -> Vec<usize> {
+        let (sizes, narrow) = scratch(rows, vocab, hidden, self.storage);
+        sizes.into_iter().chain(narrow).collect()
+    }
 }

@@ -1,10 +1,10 @@
 //! Gradients to fixed point and back, and the two reductions over flat vectors.
 
 use super::buffers::{IntegerVector, Vector};
-use super::check::{self, ensure, length};
+use super::check::{ensure, length};
 use super::memory::Buffer;
 use super::{Arg, CudaBackend, Grid};
-use crate::contract::{Bucket, Result, Segment};
+use crate::contract::{Bucket, FixedPointOps, Result, Segment, check_bucket, check_limit_bits, check_segments};
 use crate::free_list::rounded;
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -90,57 +90,59 @@ fn launch(b: &CudaBackend, kernel: &str, pieces: usize, args: &[Arg]) -> Result<
     b.launch("fixed", kernel, false, Grid::rows(pieces, THREADS), args)
 }
 
-pub(super) fn accumulate(
-    b: &CudaBackend,
-    gradient: &Vector,
-    bucket: &Bucket<'_>,
-    limit_bits: u32,
-    sums: &mut IntegerVector,
-    flags: &mut IntegerVector,
-) -> Result<()> {
-    let operation = "accumulate_fixed";
-    check::bucket(operation, bucket, gradient.len(), sums.len)?;
-    length(operation, "flags", flags.len, bucket.segments.len())?;
-    check::limit_bits(operation, limit_bits)?;
-    let pieces = pieces(operation, b, bucket.segments, gradient.len())?;
-    let ((table, count), first) = (of_bucket(&pieces, bucket), bucket.elements.start as u64);
-    let args = [gradient.into(), table, limit_bits.into(), first.into(), sums.into(), flags.into()];
-    launch(b, "fixed_accumulate", count, &args)
-}
+impl FixedPointOps for CudaBackend {
+    fn accumulate_fixed(
+        &self,
+        gradient: &Vector,
+        bucket: &Bucket<'_>,
+        limit_bits: u32,
+        sums: &mut IntegerVector,
+        flags: &mut IntegerVector,
+    ) -> Result<()> {
+        let operation = "accumulate_fixed";
+        check_bucket(operation, bucket, gradient.len(), sums.len)?;
+        length(operation, "flags", flags.len, bucket.segments.len())?;
+        check_limit_bits(operation, limit_bits)?;
+        let pieces = pieces(operation, self, bucket.segments, gradient.len())?;
+        let ((table, count), first) = (of_bucket(&pieces, bucket), bucket.elements.start as u64);
+        let args = [gradient.into(), table, limit_bits.into(), first.into(), sums.into(), flags.into()];
+        launch(self, "fixed_accumulate", count, &args)
+    }
 
-pub(super) fn to_gradient(
-    b: &CudaBackend,
-    sums: &IntegerVector,
-    bucket: &Bucket<'_>,
-    divisor: f64,
-    gradient: &mut Vector,
-) -> Result<()> {
-    let operation = "fixed_to_gradient";
-    check::bucket(operation, bucket, gradient.len(), sums.len)?;
-    let pieces = pieces(operation, b, bucket.segments, gradient.len())?;
-    let ((table, count), first) = (of_bucket(&pieces, bucket), bucket.elements.start as u64);
-    launch(b, operation, count, &[sums.into(), table, first.into(), divisor.into(), gradient.into()])
-}
+    fn fixed_to_gradient(
+        &self,
+        sums: &IntegerVector,
+        bucket: &Bucket<'_>,
+        divisor: f64,
+        gradient: &mut Vector,
+    ) -> Result<()> {
+        let operation = "fixed_to_gradient";
+        check_bucket(operation, bucket, gradient.len(), sums.len)?;
+        let pieces = pieces(operation, self, bucket.segments, gradient.len())?;
+        let ((table, count), first) = (of_bucket(&pieces, bucket), bucket.elements.start as u64);
+        launch(self, operation, count, &[sums.into(), table, first.into(), divisor.into(), gradient.into()])
+    }
 
-/// Infinity for a segment that contains a NaN.
-pub(super) fn max_abs(b: &CudaBackend, vector: &Vector, segments: &[Segment]) -> Result<Vec<f32>> {
-    check::segments("max_abs", segments, vector.len())?;
-    let pieces = pieces("max_abs", b, segments, vector.len())?;
-    let mut largest = vec![0.0_f32; segments.len()];
-    let found = b.zeros(size_of_val(&largest[..]), "the largest magnitudes")?;
-    launch(b, "fixed_max_abs", pieces.count, &[vector.into(), (&pieces.table).into(), (&found).into()])?;
-    b.download(&found, &mut largest)?;
-    Ok(largest)
-}
+    /// Infinity for a segment that contains a NaN.
+    fn max_abs(&self, vector: &Vector, segments: &[Segment]) -> Result<Vec<f32>> {
+        check_segments("max_abs", segments, vector.len())?;
+        let pieces = pieces("max_abs", self, segments, vector.len())?;
+        let mut largest = vec![0.0_f32; segments.len()];
+        let found = self.zeros(size_of_val(&largest[..]), "the largest magnitudes")?;
+        launch(self, "fixed_max_abs", pieces.count, &[vector.into(), (&pieces.table).into(), (&found).into()])?;
+        self.download(&found, &mut largest)?;
+        Ok(largest)
+    }
 
-/// The sums of the chunks are added on the host, in order.
-pub(super) fn squared_norm(b: &CudaBackend, vector: &Vector) -> Result<f64> {
-    let mut sums = vec![0.0_f64; vector.len().div_ceil(STRETCH)];
-    let found = b.scratch(size_of_val(&sums[..]), "sums of squares")?;
-    let args = [vector.into(), (vector.len() as u64).into(), (STRETCH as u32).into(), (&found).into()];
-    b.launch("fixed", "fixed_squares", false, Grid::elements(sums.len() * LANES, THREADS), &args)?;
-    b.download(&found, &mut sums)?;
-    Ok(sums.iter().sum())
+    /// The sums of the chunks are added on the host, in order.
+    fn squared_norm(&self, vector: &Vector) -> Result<f64> {
+        let mut sums = vec![0.0_f64; vector.len().div_ceil(STRETCH)];
+        let found = self.scratch(size_of_val(&sums[..]), "sums of squares")?;
+        let args = [vector.into(), (vector.len() as u64).into(), (STRETCH as u32).into(), (&found).into()];
+        self.launch("fixed", "fixed_squares", false, Grid::elements(sums.len() * LANES, THREADS), &args)?;
+        self.download(&found, &mut sums)?;
+        Ok(sums.iter().sum())
+    }
 }
 
 #[cfg(test)]

@@ -1,8 +1,7 @@
 //! Memory use of the CUDA backend.
 
-use super::{Storage, attention, blas, distances, fixed, head, lora, rows};
-use crate::contract::AttentionShape;
-use crate::footprint::{Footprint, LowRank, OtherMemory};
+use super::{Storage, blas, fixed};
+use crate::footprint::{Footprint, OtherMemory};
 use crate::free_list::rounded;
 
 /// The driver's context with all kernels, and cuBLASLt's handle.
@@ -61,35 +60,5 @@ impl Footprint for CudaFootprint {
 
     fn segments(&self, elements: usize, segments: usize) -> usize {
         fixed::tables_bytes(elements, segments)
-    }
-
-    fn linear(&self, path: &LowRank) -> Vec<usize> {
-        lora::forward_scratch(path)
-    }
-
-    fn linear_backward(&self, path: &LowRank) -> Vec<usize> {
-        lora::backward_scratch(path)
-    }
-
-    fn attention(&self, _: usize, _: &AttentionShape) -> Vec<usize> {
-        Vec::new()
-    }
-
-    fn attention_backward(&self, tokens: usize, shape: &AttentionShape) -> Vec<usize> {
-        vec![attention::statistics_bytes(tokens, shape)]
-    }
-
-    fn scatter_rows(&self, rows: usize) -> Vec<usize> {
-        vec![rows::inverse_bytes(rows)]
-    }
-
-    fn cross_entropy(&self, rows: usize, vocab: usize, _: usize) -> Vec<usize> {
-        let scratch = head::Scratch::new(rows, vocab, self.storage, true);
-        [scratch.logits].into_iter().chain(scratch.gradients).collect()
-    }
-
-    fn distances(&self, rows: usize, vocab: usize, hidden: usize, _: bool) -> Vec<usize> {
-        let (sizes, narrow) = distances::scratch(rows, vocab, hidden, self.storage);
-        sizes.into_iter().chain(narrow).collect()
     }
 }

@@ -5,10 +5,10 @@
 
 use super::blas::{Product, View};
 use super::buffers::{IndexVector, Matrix, Vector};
-use super::check::{self, length, shape};
+use super::check::{length, shape};
 use super::weights::FrozenLinear;
-use super::{Arg, CudaBackend, Grid, Storage, linear};
-use crate::contract::{Head, Result};
+use super::{Arg, CudaBackend, CudaFootprint, Grid, Storage, linear};
+use crate::contract::{Head, HeadOps, HeadScratch, Result, check_softcap};
 
 /// Threads of a block that processes a row of logits, as in normalizer.cuh.
 pub(super) const THREADS: u32 = 1024;
@@ -99,28 +99,46 @@ pub(super) fn products_back(d_logits: View, weight: View, d_hidden: View) -> imp
     })
 }
 
-pub(super) fn cross_entropy(
-    b: &CudaBackend,
-    hidden: &Matrix,
-    head: Head<'_, CudaBackend>,
-    targets: &IndexVector,
-    losses: &mut Vector,
-    d_hidden: Option<&mut Matrix>,
-) -> Result<()> {
-    if let Some(d_hidden) = &d_hidden {
-        shape("linear_cross_entropy", "d_hidden", d_hidden, hidden.rows, hidden.cols)?;
+impl HeadOps for CudaBackend {
+    fn linear_cross_entropy(
+        &self,
+        hidden: &Matrix,
+        head: Head<'_, Self>,
+        targets: &IndexVector,
+        losses: &mut Vector,
+        d_hidden: Option<&mut Matrix>,
+    ) -> Result<()> {
+        if let Some(d_hidden) = &d_hidden {
+            shape("linear_cross_entropy", "d_hidden", d_hidden, hidden.rows, hidden.cols)?;
+        }
+        by_chunks("linear_cross_entropy", self, hidden, head, targets, losses, 1.0, d_hidden)
     }
-    by_chunks("linear_cross_entropy", b, hidden, head, targets, losses, 1.0, d_hidden)
-}
 
-pub(super) fn log_probabilities(
-    b: &CudaBackend,
-    hidden: &Matrix,
-    head: Head<'_, CudaBackend>,
-    targets: &IndexVector,
-    out: &mut Vector,
-) -> Result<()> {
-    by_chunks("log_probabilities", b, hidden, head, targets, out, -1.0, None)
+    fn log_probabilities(
+        &self,
+        hidden: &Matrix,
+        head: Head<'_, Self>,
+        targets: &IndexVector,
+        out: &mut Vector,
+    ) -> Result<()> {
+        by_chunks("log_probabilities", self, hidden, head, targets, out, -1.0, None)
+    }
+
+    fn logits(&self, hidden: &Matrix, head: Head<'_, Self>, out: &mut Vector) -> Result<()> {
+        let Head { weight: head, softcap } = head;
+        check_softcap("logits", softcap)?;
+        shape("logits", "hidden", hidden, hidden.rows, head.inp())?;
+        let vocab = head.out();
+        length("logits", "out", out.len(), hidden.rows * vocab)?;
+        // Uses the same chunks of rows as the loss, so that the fingerprint covers these products, too.
+        let chunk = chunk_rows(vocab, self.storage());
+        for first in (0..hidden.rows).step_by(chunk) {
+            let count = chunk.min(hidden.rows - first);
+            let to = View::new(out.at(first * vocab), count, vocab, Storage::F32);
+            product_with_head(self, rows(self, hidden, first, count), head, to)?;
+        }
+        cap(self, out.into(), hidden.rows * vocab, softcap)
+    }
 }
 
 /// `out` receives `sign` times the losses.
@@ -137,7 +155,7 @@ fn by_chunks(
 ) -> Result<()> {
     let Head { weight: head, softcap } = head;
     let vocab = head.out();
-    check::softcap(operation, softcap)?;
+    check_softcap(operation, softcap)?;
     shape(operation, "hidden", hidden, hidden.rows, head.inp())?;
     length(operation, "targets", targets.len, hidden.rows)?;
     length(operation, "the result", out.len(), hidden.rows)?;
@@ -172,20 +190,11 @@ fn by_chunks(
     Ok(())
 }
 
-pub(super) fn logits(b: &CudaBackend, hidden: &Matrix, head: Head<'_, CudaBackend>, out: &mut Vector) -> Result<()> {
-    let Head { weight: head, softcap } = head;
-    check::softcap("logits", softcap)?;
-    shape("logits", "hidden", hidden, hidden.rows, head.inp())?;
-    let vocab = head.out();
-    length("logits", "out", out.len(), hidden.rows * vocab)?;
-    // Uses the same chunks of rows as the loss, so that the fingerprint covers these products, too.
-    let chunk = chunk_rows(vocab, b.storage());
-    for first in (0..hidden.rows).step_by(chunk) {
-        let count = chunk.min(hidden.rows - first);
-        let to = View::new(out.at(first * vocab), count, vocab, Storage::F32);
-        product_with_head(b, rows(b, hidden, first, count), head, to)?;
+impl HeadScratch for CudaFootprint {
+    fn cross_entropy(&self, rows: usize, vocab: usize, _: usize) -> Vec<usize> {
+        let scratch = Scratch::new(rows, vocab, self.storage, true);
+        [scratch.logits].into_iter().chain(scratch.gradients).collect()
     }
-    cap(b, out.into(), hidden.rows * vocab, softcap)
 }
 
 #[cfg(test)]

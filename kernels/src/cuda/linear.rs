@@ -5,7 +5,7 @@ use super::buffers::{Matrix, Vector};
 use super::check::shape;
 use super::weights::{FrozenLinear, Table};
 use super::{CudaBackend, lora};
-use crate::contract::{LoraPath, Result, Target};
+use crate::contract::{LinearOps, LoraPath, Result, Target};
 
 impl Matrix {
     /// The matrix as an operand of a product.
@@ -31,44 +31,46 @@ pub(super) fn product_back(d_y: View, w: View, add: bool, d_x: View) -> Product 
     Product { x: d_y, weight: Weight::Plain, w, terms: Terms { add, bias: None }, y: d_x }
 }
 
-pub(super) fn forward(
-    b: &CudaBackend,
-    x: &Matrix,
-    weight: &FrozenLinear,
-    lora: Option<(&LoraPath<'_, CudaBackend>, &mut Vector)>,
-    y: &mut Matrix,
-) -> Result<()> {
-    shape("linear", "x", x, x.rows, weight.inp())?;
-    shape("linear", "y", y, x.rows, weight.out())?;
-    b.product(&product(x.view(b), weight.weight.view(b), weight.bias_for(b.storage()), y.view(b)))?;
-    match lora {
-        Some((path, down)) => lora::forward(b, x, weight, path, down, y),
-        None => Ok(()),
-    }
-}
-
-pub(super) fn backward(
-    b: &CudaBackend,
-    d_y: &Matrix,
-    x: &Matrix,
-    weight: &FrozenLinear,
-    lora: Option<(&LoraPath<'_, CudaBackend>, &Vector, &mut Vector)>,
-    d_x: Option<Target<'_, Matrix>>,
-) -> Result<()> {
-    shape("linear_backward", "x", x, x.rows, weight.inp())?;
-    shape("linear_backward", "d_y", d_y, x.rows, weight.out())?;
-    let d_x = match d_x {
-        None => None,
-        Some(target) => {
-            let (add, d_x) = open(target);
-            shape("linear_backward", "d_x", d_x, x.rows, weight.inp())?;
-            b.product(&product_back(d_y.view(b), weight.weight.view(b), add, d_x.view(b)))?;
-            Some(d_x)
+impl LinearOps for CudaBackend {
+    fn linear(
+        &self,
+        x: &Matrix,
+        weight: &FrozenLinear,
+        lora: Option<(&LoraPath<'_, Self>, &mut Vector)>,
+        y: &mut Matrix,
+    ) -> Result<()> {
+        shape("linear", "x", x, x.rows, weight.inp())?;
+        shape("linear", "y", y, x.rows, weight.out())?;
+        self.product(&product(x.view(self), weight.weight.view(self), weight.bias_for(self.storage()), y.view(self)))?;
+        match lora {
+            Some((path, down)) => lora::forward(self, x, weight, path, down, y),
+            None => Ok(()),
         }
-    };
-    match lora {
-        Some((path, down, d_parameters)) => lora::backward(b, d_y, x, weight, path, down, d_parameters, d_x),
-        None => Ok(()),
+    }
+
+    fn linear_backward(
+        &self,
+        d_y: &Matrix,
+        x: &Matrix,
+        weight: &FrozenLinear,
+        lora: Option<(&LoraPath<'_, Self>, &Vector, &mut Vector)>,
+        d_x: Option<Target<'_, Matrix>>,
+    ) -> Result<()> {
+        shape("linear_backward", "x", x, x.rows, weight.inp())?;
+        shape("linear_backward", "d_y", d_y, x.rows, weight.out())?;
+        let d_x = match d_x {
+            None => None,
+            Some(target) => {
+                let (add, d_x) = open(target);
+                shape("linear_backward", "d_x", d_x, x.rows, weight.inp())?;
+                self.product(&product_back(d_y.view(self), weight.weight.view(self), add, d_x.view(self)))?;
+                Some(d_x)
+            }
+        };
+        match lora {
+            Some((path, down, d_parameters)) => lora::backward(self, d_y, x, weight, path, down, d_parameters, d_x),
+            None => Ok(()),
+        }
     }
 }
 

@@ -1,12 +1,11 @@
 //! The low-rank path of a linear layer. Adds to `y`, which already contains the product with the frozen weight, and to `d_x`.
 
 use super::buffers::{Matrix, Packing, Vector};
-use super::check::{self, length};
+use super::check::length;
 use super::weights::FrozenLinear;
-use super::{Arg, CudaBackend, Grid};
+use super::{Arg, CudaBackend, CudaFootprint, Grid};
 use crate::Philox;
-use crate::contract::{Dropout, LoraPath, Result};
-use crate::footprint::LowRank;
+use crate::contract::{Dropout, LinearScratch, LoraPath, LowRank, Result, check_lora_path};
 
 /// Threads of a block.
 const THREADS: u32 = 256;
@@ -61,24 +60,6 @@ fn partial_bytes(side: usize, k: usize, rank: usize) -> usize {
 
 fn d_down_bytes(rows: usize, rank: usize) -> usize {
     rows * rank * size_of::<f32>()
-}
-
-/// Sizes of the scratch buffers of [`forward`].
-pub(super) fn forward_scratch(path: &LowRank) -> Vec<usize> {
-    if path.rank == 0 {
-        return Vec::new();
-    }
-    vec![partial_bytes(path.rows, path.inp, path.rank)]
-}
-
-/// Sizes of the scratch buffers of [`backward`], at the moment of its highest memory use.
-pub(super) fn backward_scratch(path: &LowRank) -> Vec<usize> {
-    let LowRank { rows, inp, out, rank, .. } = *path;
-    if rank == 0 {
-        return Vec::new();
-    }
-    let partial = [(out, rows), (rows, out), (inp, rows)].map(|(side, k)| partial_bytes(side, k, rank));
-    vec![d_down_bytes(rows, rank), partial.into_iter().max().unwrap_or(0)]
 }
 
 /// The dimension over which a contraction sums.
@@ -159,7 +140,7 @@ fn check(
     down: &Vector,
 ) -> Result<()> {
     let shape = (weight.out(), weight.inp());
-    check::lora_path(operation, path, path.parameters.len(), shape, x.rows, Packing::tokens)?;
+    check_lora_path(operation, path, path.parameters.len(), shape, x.rows, Packing::tokens)?;
     length(operation, "down", down.len(), x.rows * path.rank)
 }
 
@@ -206,5 +187,23 @@ pub(super) fn backward(
     match d_x {
         Some(d_x) => expand(b, "lora_d_x", d_down.ptr(), a, rank, d_x, &mask),
         None => Ok(()),
+    }
+}
+
+impl LinearScratch for CudaFootprint {
+    fn linear(&self, path: &LowRank) -> Vec<usize> {
+        if path.rank == 0 {
+            return Vec::new();
+        }
+        vec![partial_bytes(path.rows, path.inp, path.rank)]
+    }
+
+    fn linear_backward(&self, path: &LowRank) -> Vec<usize> {
+        let LowRank { rows, inp, out, rank, .. } = *path;
+        if rank == 0 {
+            return Vec::new();
+        }
+        let partial = [(out, rows), (rows, out), (inp, rows)].map(|(side, k)| partial_bytes(side, k, rank));
+        vec![d_down_bytes(rows, rank), partial.into_iter().max().unwrap_or(0)]
     }
 }

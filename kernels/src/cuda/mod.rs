@@ -1,7 +1,8 @@
 //! The CUDA backend: bf16 or f32 storage, f32 arithmetic, one stream.
 //!
-//! There is one module per family of operations, for the kernels in `kernels/cuda/<family>.cu`: it checks operands and chooses the launch's
-//! shape. Matrix products use cuBLASLt ([`blas`]). All work is on one stream, in the order of the calls; the host waits only when it reads.
+//! There is one module per subject of the contract, for the kernels in `kernels/cuda/<subject>.cu`: it checks operands and chooses the
+//! launch's shape. Matrix products use cuBLASLt ([`blas`]). All work is on one stream, in the order of the calls; the host waits only
+//! when it reads.
 //!
 //! [`nccl`] connects the backends of several processes. Its collectives have their own stream.
 //!
@@ -11,7 +12,6 @@
 mod algorithms;
 mod arguments;
 mod attention;
-mod backend;
 #[allow(unsafe_code)] // Calls into cuBLASLt.
 mod blas;
 mod buffers;
@@ -55,7 +55,7 @@ pub use profile::Timed;
 pub use weights::{FrozenLinear, RotaryTable, Table};
 
 use crate::check;
-use crate::contract::Result;
+use crate::contract::{Backend, Result};
 use arguments::{Arg, Grid};
 use memory::Buffer;
 use std::sync::Arc;
@@ -136,17 +136,6 @@ impl CudaBackend {
         self.memory.reset_peak();
     }
 
-    /// Describes everything that can change the bits of results.
-    fn description(&self) -> Result<String> {
-        Ok(format!(
-            "cuda {}; {}; {}, algorithms {:016x}",
-            self.storage.suffix(),
-            self.device().description(),
-            self.blas.description(),
-            algorithms::hash(self)?
-        ))
-    }
-
     fn device(&self) -> &device::Device {
         self.memory.device()
     }
@@ -172,5 +161,25 @@ impl CudaBackend {
         let buffer = self.scratch(bytes, what)?;
         self.device().zero(buffer.ptr(), bytes)?;
         Ok(buffer)
+    }
+}
+
+impl Backend for CudaBackend {
+    fn name(&self) -> &'static str {
+        "cuda"
+    }
+
+    fn arithmetic(&self) -> Result<String> {
+        Ok(format!(
+            "cuda {}; {}; {}, algorithms {:016x}",
+            self.storage.suffix(),
+            self.device().description(),
+            self.blas.description(),
+            algorithms::hash(self)?
+        ))
+    }
+
+    fn synchronize(&self) -> Result<()> {
+        self.device().synchronize()
     }
 }

@@ -5,7 +5,7 @@ use super::arguments::Grid;
 use super::buffers::{Matrix, Vector};
 use super::check::{ensure, length, shape};
 use super::team::Team;
-use crate::contract::{NormKind, Result, Target};
+use crate::contract::{NormKind, NormOps, Result, Target};
 
 const FILE: &str = "norm";
 /// Number of groups that a team processes, one after the other, with the weights in shared memory.
@@ -47,64 +47,65 @@ impl Groups {
     }
 }
 
-#[allow(clippy::too_many_arguments)]
-pub(super) fn forward(
-    b: &CudaBackend,
-    x: &mut Matrix,
-    delta: Option<&Matrix>,
-    weight: &Vector,
-    eps: f32,
-    kind: NormKind,
-    out: &mut Matrix,
-    inv_rms: &mut Vector,
-) -> Result<()> {
-    let groups = Groups::new("add_rms_norm", b, x, weight, inv_rms)?;
-    shape("add_rms_norm", "out", out, x.rows, x.cols)?;
-    if let Some(delta) = delta {
-        shape("add_rms_norm", "delta", delta, x.rows, x.cols)?;
+impl NormOps for CudaBackend {
+    fn add_rms_norm(
+        &self,
+        x: &mut Matrix,
+        delta: Option<&Matrix>,
+        weight: &Vector,
+        eps: f32,
+        kind: NormKind,
+        out: &mut Matrix,
+        inv_rms: &mut Vector,
+    ) -> Result<()> {
+        let groups = Groups::new("add_rms_norm", self, x, weight, inv_rms)?;
+        shape("add_rms_norm", "out", out, x.rows, x.cols)?;
+        if let Some(delta) = delta {
+            shape("add_rms_norm", "delta", delta, x.rows, x.cols)?;
+        }
+        let args = [
+            x.into(),
+            delta.into(),
+            weight.into(),
+            offset(kind).into(),
+            eps.into(),
+            out.into(),
+            inv_rms.into(),
+            (groups.count as u32).into(),
+            (groups.len as u32).into(),
+            groups.team.bits.into(),
+        ];
+        self.launch(FILE, "add_rms_norm", true, groups.grid(self, 1), &args)
     }
-    let args = [
-        x.into(),
-        delta.into(),
-        weight.into(),
-        offset(kind).into(),
-        eps.into(),
-        out.into(),
-        inv_rms.into(),
-        (groups.count as u32).into(),
-        (groups.len as u32).into(),
-        groups.team.bits.into(),
-    ];
-    b.launch(FILE, "add_rms_norm", true, groups.grid(b, 1), &args)
-}
 
-pub(super) fn backward(
-    b: &CudaBackend,
-    d_out: &Matrix,
-    x: &Matrix,
-    weight: &Vector,
-    kind: NormKind,
-    inv_rms: &Vector,
-    d_x: Target<'_, Matrix>,
-) -> Result<()> {
-    let groups = Groups::new("rms_norm_backward", b, x, weight, inv_rms)?;
-    let (d_x, add) = match d_x {
-        Target::Overwrite(d_x) => (d_x, 0_u32),
-        Target::Add(d_x) => (d_x, 1),
-    };
-    shape("rms_norm_backward", "d_out", d_out, x.rows, x.cols)?;
-    shape("rms_norm_backward", "d_x", d_x, x.rows, x.cols)?;
-    let args = [
-        d_out.into(),
-        x.into(),
-        weight.into(),
-        offset(kind).into(),
-        inv_rms.into(),
-        d_x.into(),
-        add.into(),
-        (groups.count as u32).into(),
-        (groups.len as u32).into(),
-        groups.team.bits.into(),
-    ];
-    b.launch(FILE, "rms_norm_backward", true, groups.grid(b, 2), &args)
+    fn rms_norm_backward(
+        &self,
+        d_out: &Matrix,
+        x: &Matrix,
+        weight: &Vector,
+        kind: NormKind,
+        inv_rms: &Vector,
+        d_x: Target<'_, Matrix>,
+    ) -> Result<()> {
+        let groups = Groups::new("rms_norm_backward", self, x, weight, inv_rms)?;
+        let (d_x, add) = match d_x {
+            Target::Overwrite(d_x) => (d_x, 0_u32),
+            Target::Add(d_x) => (d_x, 1),
+        };
+        shape("rms_norm_backward", "d_out", d_out, x.rows, x.cols)?;
+        shape("rms_norm_backward", "d_x", d_x, x.rows, x.cols)?;
+        let args = [
+            d_out.into(),
+            x.into(),
+            weight.into(),
+            offset(kind).into(),
+            inv_rms.into(),
+            d_x.into(),
+            add.into(),
+            (groups.count as u32).into(),
+            (groups.len as u32).into(),
+            groups.team.bits.into(),
+        ];
+        self.launch(FILE, "rms_norm_backward", true, groups.grid(self, 2), &args)
+    }
 }

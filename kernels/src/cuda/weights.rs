@@ -2,11 +2,11 @@
 
 use super::blas::Shape;
 use super::buffers::Vector;
-use super::check::{self, ensure, length};
+use super::check::{ensure, length};
 use super::memory::Buffer;
 use super::{CudaBackend, Storage};
 use crate::FrozenWeight;
-use crate::contract::Result;
+use crate::contract::{FrozenWeights, Result, check_weight};
 use std::sync::Arc;
 
 /// A row-major matrix of frozen weights, in the backend's storage type.
@@ -25,7 +25,7 @@ impl Table {
         rows: usize,
         cols: usize,
     ) -> Result<Self> {
-        check::weight(operation, weight, rows, cols)?;
+        check_weight(operation, weight, rows, cols)?;
         Ok(Self { data: Arc::new(b.upload_weight(weight)?), rows, cols })
     }
 }
@@ -47,22 +47,6 @@ pub struct FrozenLinear {
 }
 
 impl FrozenLinear {
-    pub(super) fn new(
-        b: &CudaBackend,
-        weight: &FrozenWeight,
-        out: usize,
-        inp: usize,
-        bias: Option<&[f32]>,
-    ) -> Result<Self> {
-        if let Some(bias) = bias {
-            length("pack_linear", "the bias", bias.len(), out)?;
-        }
-        let weight = Table::new(b, "pack_linear", weight, out, inp)?;
-        b.blas.remember(Shape { out, inp, bias: bias.is_some() });
-        let bias = bias.map(|bias| Bias::new(b, bias)).transpose()?;
-        Ok(Self { weight, bias })
-    }
-
     pub(super) fn out(&self) -> usize {
         self.weight.rows
     }
@@ -96,18 +80,49 @@ pub struct RotaryTable {
 }
 
 impl RotaryTable {
-    pub(super) fn new(b: &CudaBackend, cos: &[f32], sin: &[f32], half: usize) -> Result<Self> {
+    pub(super) fn positions(&self) -> usize {
+        self.cos.len() / self.half
+    }
+}
+
+impl FrozenWeights for CudaBackend {
+    type Linear = FrozenLinear;
+    type Embedding = Table;
+    type Rotary = RotaryTable;
+
+    fn pack_linear(
+        &self,
+        weight: impl Into<FrozenWeight>,
+        out: usize,
+        inp: usize,
+        bias: Option<&[f32]>,
+    ) -> Result<FrozenLinear> {
+        if let Some(bias) = bias {
+            length("pack_linear", "the bias", bias.len(), out)?;
+        }
+        let weight = Table::new(self, "pack_linear", &weight.into(), out, inp)?;
+        self.blas.remember(Shape { out, inp, bias: bias.is_some() });
+        let bias = bias.map(|bias| Bias::new(self, bias)).transpose()?;
+        Ok(FrozenLinear { weight, bias })
+    }
+
+    fn pack_embedding(&self, table: impl Into<FrozenWeight>, vocab: usize, hidden: usize) -> Result<Table> {
+        Table::new(self, "pack_embedding", &table.into(), vocab, hidden)
+    }
+
+    fn tied_head(&self, table: &Table) -> Result<FrozenLinear> {
+        self.blas.remember(Shape { out: table.rows, inp: table.cols, bias: false });
+        Ok(FrozenLinear { weight: table.clone(), bias: None })
+    }
+
+    fn upload_rotary(&self, cos: &[f32], sin: &[f32], half: usize) -> Result<RotaryTable> {
         length("upload_rotary", "sin", sin.len(), cos.len())?;
         ensure(half > 0 && cos.len().is_multiple_of(half), "upload_rotary", || {
             format!("{} angles do not make rows of {half}", cos.len())
         })?;
         let vector = |values: &[f32]| -> Result<Vector> {
-            Ok(Vector { len: values.len(), buffer: b.upload(values, "rotary tables")? })
+            Ok(Vector { len: values.len(), buffer: self.upload(values, "rotary tables")? })
         };
-        Ok(Self { cos: vector(cos)?, sin: vector(sin)?, half })
-    }
-
-    pub(super) fn positions(&self) -> usize {
-        self.cos.len() / self.half
+        Ok(RotaryTable { cos: vector(cos)?, sin: vector(sin)?, half })
     }
 }

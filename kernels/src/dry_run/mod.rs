@@ -3,13 +3,12 @@
 //! So the memory of a computation is measured by running its code, not by a separate formula. Buffers have the sizes of a real backend
 //! ([`Footprint`]) and are allocated and freed as there. All values are zero.
 
-mod backend;
 mod buffers;
 mod operations;
 mod weights;
 
 use crate::KernelError;
-use crate::contract::Result;
+use crate::contract::{Backend, Result};
 use crate::footprint::Footprint;
 use crate::free_list::{ALIGNMENT, FreeList, rounded};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -169,11 +168,25 @@ impl<F: Footprint> DryRun<F> {
     }
 }
 
+impl<F: Footprint> Backend for DryRun<F> {
+    fn name(&self) -> &'static str {
+        "dry run"
+    }
+
+    fn arithmetic(&self) -> Result<String> {
+        Ok(format!("none; sizes of {:?}", self.footprint))
+    }
+
+    fn synchronize(&self) -> Result<()> {
+        Ok(())
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::cpu::{CpuBackend, CpuFootprint};
-    use crate::{Buffers, FrozenWeights, Storage};
+    use crate::{Buffers, DistanceOps, Emd, FrozenWeights, Head, Storage};
 
     #[test]
     fn buffers_count_while_they_live_and_scratch_counts_at_its_peak() {
@@ -190,6 +203,19 @@ mod tests {
         assert!(after.in_use == held.in_use && after.peak >= held.in_use + 800, "{held:?} {after:?}");
         drop((matrix, table));
         assert_eq!(dry.extent(), Extent { in_use: own, ..after });
+    }
+
+    #[test]
+    fn a_softcap_is_checked_and_its_copy_of_the_logits_counts() {
+        let peak = |softcap| {
+            let dry = DryRun::new(CpuFootprint { threads: 1, storage: Storage::F32 })?;
+            let head = Head { weight: &dry.pack_linear(&[], 1000, 4, None)?, softcap };
+            let (hidden, targets) = (dry.activations(10, 4)?, dry.upload_indices(&[0; 10])?);
+            dry.linear_emd(&hidden, head, &targets, Emd::Exact, &mut dry.reals(10)?, &mut dry.activations(10, 4)?)?;
+            Ok::<_, KernelError>(dry.extent().peak)
+        };
+        assert!(peak(Some(30.0)).unwrap() >= peak(None).unwrap() + 10 * 1000 * size_of::<f32>());
+        assert!(matches!(peak(Some(0.0)), Err(KernelError::Shape { .. })));
     }
 
     /// Compares the sizes with those that the backend allocates.

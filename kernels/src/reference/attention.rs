@@ -1,6 +1,8 @@
 //! Causal attention over packed sequences, computed from whole rows of scores.
 
-use crate::AttentionShape;
+use super::ReferenceBackend;
+use super::buffers::{Matrix, Packing};
+use crate::contract::{AttentionBackwardOps, AttentionOps, AttentionShape, Result, check_attention};
 use std::ops::Range;
 
 /// Rows of the keys that row `t` attends to, in a sequence that begins at row `start`.
@@ -99,4 +101,89 @@ pub fn attention_backward(
         }
     });
     g
+}
+
+impl AttentionOps for ReferenceBackend {
+    fn attention(
+        &self,
+        q: &Matrix,
+        k: &Matrix,
+        v: &Matrix,
+        packing: &Packing,
+        shape: &AttentionShape,
+        out: &mut Matrix,
+        log_sum_exp: &mut Vec<f64>,
+    ) -> Result<()> {
+        let (queries, keys) = ([("q", q), ("out", &*out)], [("k", k), ("v", v)]);
+        check_attention("attention", shape, packing.tokens(), &queries, &keys, log_sum_exp.len())?;
+        let (values, saved) = attention(&q.values, &k.values, &v.values, packing.layout.bounds(), shape);
+        out.values = self.stored(values);
+        *log_sum_exp = saved;
+        Ok(())
+    }
+}
+
+impl AttentionBackwardOps for ReferenceBackend {
+    /// Recomputes the probabilities, without `out` and `log_sum_exp`.
+    fn attention_backward(
+        &self,
+        d_out: &Matrix,
+        q: &Matrix,
+        k: &Matrix,
+        v: &Matrix,
+        out: &Matrix,
+        log_sum_exp: &Vec<f64>,
+        packing: &Packing,
+        shape: &AttentionShape,
+        d_q: &mut Matrix,
+        d_k: &mut Matrix,
+        d_v: &mut Matrix,
+    ) -> Result<()> {
+        let queries = [("d_out", d_out), ("q", q), ("out", out), ("d_q", &*d_q)];
+        let keys = [("k", k), ("v", v), ("d_k", &*d_k), ("d_v", &*d_v)];
+        check_attention("attention_backward", shape, packing.tokens(), &queries, &keys, log_sum_exp.len())?;
+        let bounds = packing.layout.bounds();
+        let gradients = attention_backward(&d_out.values, &q.values, &k.values, &v.values, bounds, shape);
+        let AttentionGradients { d_q: of_q, d_k: of_k, d_v: of_v } = gradients;
+        for (matrix, gradient) in [(d_q, of_q), (d_k, of_k), (d_v, of_v)] {
+            matrix.values = self.stored(gradient);
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::PackedLayout;
+    use crate::conformance::Source;
+    use crate::reference::finite_differences::check;
+
+    #[test]
+    #[allow(clippy::type_complexity)]
+    fn packed_attention() {
+        let mut source = Source::new(4);
+        let cases: [(usize, usize, usize, &[u32], Option<usize>); 6] = [
+            (1, 1, 2, &[1, 4], None),
+            (3, 1, 4, &[2, 1, 5], None),
+            (4, 2, 3, &[7], None),
+            (9, 3, 2, &[3, 2], Some(2)),
+            (2, 2, 5, &[6], Some(1)),
+            (2, 1, 3, &[6, 4], Some(3)),
+        ];
+        for (heads, kv_heads, head_dim, lengths, window) in cases {
+            let shape = AttentionShape { heads, kv_heads, head_dim, scale: 0.6, window };
+            let layout = PackedLayout::new(lengths, &vec![0; lengths.len()]);
+            let (bounds, rows) = (layout.bounds(), layout.tokens());
+            let (q, d) = (source.reals(rows * heads * head_dim), source.reals(rows * heads * head_dim));
+            let (k, v) = (source.reals(rows * kv_heads * head_dim), source.reals(rows * kv_heads * head_dim));
+            let g = attention_backward(&d, &q, &k, &v, bounds, &shape);
+            check("d_v", &v, &d, &g.d_v, |v| attention(&q, &k, v, bounds, &shape).0);
+            // With a window of one, a query's single probability is 1 whatever it asks.
+            if window != Some(1) {
+                check("d_q", &q, &d, &g.d_q, |q| attention(q, &k, &v, bounds, &shape).0);
+                check("d_k", &k, &d, &g.d_k, |k| attention(&q, k, &v, bounds, &shape).0);
+            }
+        }
+    }
 }

@@ -1,7 +1,10 @@
 //! The output head and cross-entropy.
 
-use super::Rounding;
+use super::buffers::Matrix;
 use super::linear::{LinearShape, linear};
+use super::{ReferenceBackend, Rounding};
+use crate::check::{below, length, shape};
+use crate::contract::{HeadOps, Result, check_softcap};
 
 /// An output head. Its losses and distances come with the gradient of their sum with respect to the hidden states.
 #[derive(Clone, Copy, Debug)]
@@ -85,4 +88,91 @@ pub(super) fn weighted_sum(weights: &[f64], rows: &[f64]) -> Vec<f64> {
         sum.iter_mut().zip(row).for_each(|(sum, x)| *sum += weight * x);
     }
     sum
+}
+
+impl HeadOps for ReferenceBackend {
+    fn linear_cross_entropy(
+        &self,
+        hidden: &Matrix,
+        head: crate::Head<'_, Self>,
+        targets: &Vec<u32>,
+        losses: &mut Vec<f64>,
+        d_hidden: Option<&mut Matrix>,
+    ) -> Result<()> {
+        const OPERATION: &str = "linear_cross_entropy";
+        check_targets(OPERATION, hidden, head, targets, losses.len())?;
+        if let Some(d_hidden) = &d_hidden {
+            shape(OPERATION, "d_hidden", d_hidden, hidden.rows, hidden.cols)?;
+        }
+        let (values, gradient) = exact(OPERATION, head)?.cross_entropy(&hidden.values, targets);
+        *losses = values;
+        if let Some(d_hidden) = d_hidden {
+            d_hidden.values = self.stored(gradient);
+        }
+        Ok(())
+    }
+
+    fn log_probabilities(
+        &self,
+        hidden: &Matrix,
+        head: crate::Head<'_, Self>,
+        targets: &Vec<u32>,
+        out: &mut Vec<f64>,
+    ) -> Result<()> {
+        check_targets("log_probabilities", hidden, head, targets, out.len())?;
+        *out = exact("log_probabilities", head)?.log_probabilities(&hidden.values, targets);
+        Ok(())
+    }
+
+    fn logits(&self, hidden: &Matrix, head: crate::Head<'_, Self>, out: &mut Vec<f64>) -> Result<()> {
+        shape("logits", "hidden", hidden, hidden.rows, head.weight.inp())?;
+        length("logits", "out", out.len(), hidden.rows * head.weight.out())?;
+        *out = exact("logits", head)?.logits(&hidden.values);
+        Ok(())
+    }
+}
+
+pub(super) fn check_targets(
+    operation: &'static str,
+    hidden: &Matrix,
+    head: crate::Head<'_, ReferenceBackend>,
+    targets: &[u32],
+    out: usize,
+) -> Result<()> {
+    shape(operation, "hidden", hidden, hidden.rows, head.weight.inp())?;
+    length(operation, "targets", targets.len(), hidden.rows)?;
+    length(operation, "the result", out, hidden.rows)?;
+    below(operation, "targets", targets, head.weight.out())
+}
+
+pub(super) fn exact<'a>(operation: &'static str, head: crate::Head<'a, ReferenceBackend>) -> Result<Head<'a>> {
+    let crate::Head { weight: layer, softcap } = head;
+    check_softcap(operation, softcap)?;
+    let (weight, bias) = (&layer.weight.values, layer.bias.as_deref());
+    Ok(Head { weight, bias, inp: layer.inp(), softcap, rounding: Rounding::Exact })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::conformance::Source;
+    use crate::reference::finite_differences::check;
+
+    #[test]
+    fn output_head() {
+        let mut source = Source::new(6);
+        for (inp, vocab, targets) in [(3, 5, vec![0, 4, 2, 2]), (7, 2, vec![1]), (2, 33, vec![32, 0])] {
+            let (hidden, w, bias) = (source.reals(inp * targets.len()), source.reals(vocab * inp), source.reals(vocab));
+            // The cap is as large as a typical logit.
+            for softcap in [None, Some(2.0)] {
+                let head = Head { weight: &w, bias: Some(&bias), inp, softcap, rounding: Rounding::Exact };
+                let (losses, d_hidden) = head.cross_entropy(&hidden, &targets);
+                let ones = vec![1.0; losses.len()];
+                check("d_hidden", &hidden, &ones, &d_hidden, |h| head.cross_entropy(h, &targets).0);
+                for (loss, log_p) in losses.iter().zip(head.log_probabilities(&hidden, &targets)) {
+                    assert!((loss + log_p).abs() < 1e-12);
+                }
+            }
+        }
+    }
 }

@@ -1,5 +1,10 @@
 //! The frozen linear layer with its low-rank path.
 
+use super::ReferenceBackend;
+use super::buffers::{Matrix, Packing};
+use super::weights::FrozenLinear;
+use crate::check::{length, shape};
+use crate::contract::{LinearOps, LoraPath, Result, Target, check_lora_path};
 use crate::{PackedLayout, Philox};
 
 /// Sizes of a linear layer's operands.
@@ -137,4 +142,124 @@ pub fn linear_backward(
         }
     }
     LinearGradients { d_x, d_a, d_b }
+}
+
+impl LinearOps for ReferenceBackend {
+    fn linear(
+        &self,
+        x: &Matrix,
+        weight: &FrozenLinear,
+        path: Option<(&LoraPath<'_, Self>, &mut Vec<f64>)>,
+        y: &mut Matrix,
+    ) -> Result<()> {
+        shape("linear", "x", x, x.rows, weight.inp())?;
+        shape("linear", "y", y, x.rows, weight.out())?;
+        let (sizes, bias) = (sizes(x, weight), weight.bias.as_deref());
+        let values = match path {
+            None => linear(sizes, &x.values, &weight.weight.values, bias, None).0,
+            Some((path, down)) => {
+                check_path("linear", path, x, weight, down.len())?;
+                let mask = mask(path, x);
+                let path = Some(lora(path, &mask));
+                let (values, saved) = linear(sizes, &x.values, &weight.weight.values, bias, path);
+                *down = saved;
+                values
+            }
+        };
+        y.values = self.stored(values);
+        Ok(())
+    }
+
+    /// Recomputes `drop(x) Aᵀ`, without `down`.
+    fn linear_backward(
+        &self,
+        d_y: &Matrix,
+        x: &Matrix,
+        weight: &FrozenLinear,
+        path: Option<(&LoraPath<'_, Self>, &Vec<f64>, &mut Vec<f64>)>,
+        d_x: Option<Target<'_, Matrix>>,
+    ) -> Result<()> {
+        const OPERATION: &str = "linear_backward";
+        shape(OPERATION, "x", x, x.rows, weight.inp())?;
+        shape(OPERATION, "d_y", d_y, x.rows, weight.out())?;
+        if let Some(Target::Overwrite(d_x) | Target::Add(d_x)) = &d_x {
+            shape(OPERATION, "d_x", d_x, x.rows, weight.inp())?;
+        }
+        let sizes = sizes(x, weight);
+        let gradients = match path {
+            None => linear_backward(sizes, &d_y.values, &x.values, &weight.weight.values, None),
+            Some((path, down, d_parameters)) => {
+                check_path(OPERATION, path, x, weight, down.len())?;
+                length(OPERATION, "d_parameters", d_parameters.len(), path.parameters.len())?;
+                let mask = mask(path, x);
+                let lora = Some(lora(path, &mask));
+                let gradients = linear_backward(sizes, &d_y.values, &x.values, &weight.weight.values, lora);
+                d_parameters[path.a.clone()].copy_from_slice(&gradients.d_a);
+                d_parameters[path.b.clone()].copy_from_slice(&gradients.d_b);
+                gradients
+            }
+        };
+        if let Some(target) = d_x {
+            self.give(gradients.d_x, target);
+        }
+        Ok(())
+    }
+}
+
+/// Dropout factors of the path's input.
+fn mask(path: &LoraPath<'_, ReferenceBackend>, x: &Matrix) -> Vec<f64> {
+    match &path.dropout {
+        None => vec![1.0; x.values.len()],
+        Some(d) => dropout_mask(&d.packing.layout, x.cols, d.probability, d.seed, d.step, d.module),
+    }
+}
+
+/// Converts the path for the reference's functions.
+fn lora<'a>(path: &'a LoraPath<'_, ReferenceBackend>, mask: &'a [f64]) -> Lora<'a> {
+    let (a, b) = (&path.parameters[path.a.clone()], &path.parameters[path.b.clone()]);
+    Lora { a, b, rank: path.rank, scaling: f64::from(path.scaling), mask }
+}
+
+fn check_path(
+    operation: &'static str,
+    path: &LoraPath<'_, ReferenceBackend>,
+    x: &Matrix,
+    weight: &FrozenLinear,
+    down: usize,
+) -> Result<()> {
+    let shape = (weight.out(), weight.inp());
+    check_lora_path(operation, path, path.parameters.len(), shape, x.rows, Packing::tokens)?;
+    length(operation, "down", down, x.rows * path.rank)
+}
+
+fn sizes(x: &Matrix, weight: &FrozenLinear) -> LinearShape {
+    LinearShape { rows: x.rows, inp: weight.inp(), out: weight.out() }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::conformance::Source;
+    use crate::reference::finite_differences::check;
+
+    #[test]
+    fn linear_with_low_rank_path_and_dropout() {
+        let mut source = Source::new(1);
+        for (rows, inp, out, rank, probability) in
+            [(1, 1, 1, 1, 0.0), (3, 5, 4, 2, 0.0), (7, 9, 3, 4, 0.3), (2, 3, 8, 1, 0.5)]
+        {
+            let shape = LinearShape { rows, inp, out };
+            let (x, w, bias) = (source.reals(rows * inp), source.reals(out * inp), source.reals(out));
+            let (a, b, d_y) = (source.reals(rank * inp), source.reals(out * rank), source.reals(rows * out));
+            let layout = PackedLayout::new(&[rows as u32], &[5]);
+            let mask = dropout_mask(&layout, inp, probability, 11, 3, 2);
+            let path = Lora { a: &a, b: &b, rank, scaling: 1.7, mask: &mask };
+            let g = linear_backward(shape, &d_y, &x, &w, Some(path));
+            check("d_x", &x, &d_y, &g.d_x, |x| linear(shape, x, &w, Some(&bias), Some(path)).0);
+            check("d_a", &a, &d_y, &g.d_a, |a| linear(shape, &x, &w, None, Some(Lora { a, ..path })).0);
+            check("d_b", &b, &d_y, &g.d_b, |b| linear(shape, &x, &w, None, Some(Lora { b, ..path })).0);
+            let plain = linear_backward(shape, &d_y, &x, &w, None);
+            check("d_x without a path", &x, &d_y, &plain.d_x, |x| linear(shape, x, &w, None, None).0);
+        }
+    }
 }

@@ -7,7 +7,7 @@ use ballast_engine::lora::{Adapter, DropoutKey, LoraLayout};
 use ballast_engine::model::{Batch, Decoder, Pass, Rows};
 use ballast_engine::progress::Progress;
 use ballast_kernels::cpu::CpuBackend;
-use ballast_kernels::{Buffers, Layers, PackedLayout};
+use ballast_kernels::{Buffers, HeadOps, PackedLayout};
 use ballast_proto::v1::{Lora, RunSpec, Sequence};
 use bytes::Bytes;
 use safetensors::tensor::{Dtype, TensorView, serialize};

@@ -13,7 +13,8 @@ use ballast_engine::progress::Progress;
 use ballast_kernels::cpu::{CpuBackend, CpuFootprint, Isa};
 use ballast_kernels::dry_run::DryRun;
 use ballast_kernels::{
-    AttentionShape, Backend, Buffers, Footprint, FrozenWeight, Layers, LowRank, PackedLayout, Storage,
+    AttentionBackwardScratch, AttentionScratch, AttentionShape, Backend, Buffers, DistanceScratch, Footprint,
+    FrozenWeight, HeadOps, HeadScratch, LinearScratch, LowRank, PackedLayout, RowScratch, Storage,
 };
 use ballast_proto::common_prefix;
 use ballast_proto::v1::{Dtype, LargestMicroBatch, Lora, RunSpec, Sequence, Stream};
@@ -234,7 +235,9 @@ impl Footprint for Bf16 {
     fn segments(&self, elements: usize, segments: usize) -> usize {
         64 * (elements / 4096 + segments)
     }
+}
 
+impl LinearScratch for Bf16 {
     fn linear(&self, _: &LowRank) -> Vec<usize> {
         Vec::new()
     }
@@ -242,24 +245,34 @@ impl Footprint for Bf16 {
     fn linear_backward(&self, path: &LowRank) -> Vec<usize> {
         vec![4 * path.rows * path.rank]
     }
+}
 
+impl AttentionScratch for Bf16 {
     fn attention(&self, _: usize, _: &AttentionShape) -> Vec<usize> {
         Vec::new()
     }
+}
 
+impl AttentionBackwardScratch for Bf16 {
     fn attention_backward(&self, tokens: usize, shape: &AttentionShape) -> Vec<usize> {
         vec![8 * tokens * shape.heads]
     }
+}
 
+impl RowScratch for Bf16 {
     fn scatter_rows(&self, rows: usize) -> Vec<usize> {
         vec![4 * rows]
     }
+}
 
+impl HeadScratch for Bf16 {
     fn cross_entropy(&self, rows: usize, vocab: usize, _: usize) -> Vec<usize> {
         let chunk = rows.min((64 << 20) / (6 * vocab));
         vec![chunk * vocab * 4, chunk * vocab * 2]
     }
+}
 
+impl DistanceScratch for Bf16 {
     fn distances(&self, rows: usize, vocab: usize, hidden: usize, _: bool) -> Vec<usize> {
         self.cross_entropy(rows, vocab, hidden).repeat(2)
     }

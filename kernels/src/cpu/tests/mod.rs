@@ -4,7 +4,10 @@ mod shared_prefix;
 
 use super::{CpuBackend, Isa};
 use crate::conformance::{Precision, Source, distances, families, short_families};
-use crate::{AttentionShape, Backend, Buffers, Footprint, FrozenWeights, Head, Layers, PackedLayout, Storage};
+use crate::{
+    AttentionBackwardOps, AttentionOps, AttentionShape, Backend, Buffers, DistanceScratch, FrozenWeights, Head,
+    HeadOps, PackedLayout, Storage,
+};
 
 crate::conformance_suite!(one_thread, CpuBackend::new(1).unwrap(), Precision::F32);
 crate::conformance_suite!(two_threads, CpuBackend::new(2).unwrap(), Precision::F32);

@@ -3,7 +3,7 @@
 use super::leave_behind;
 use crate::conformance::Source;
 use crate::cpu::{CpuBackend, Matrix};
-use crate::{AttentionShape, Buffers, Layers, PackedLayout};
+use crate::{AttentionBackwardOps, AttentionOps, AttentionShape, Buffers, PackedLayout};
 
 /// Sequences that begin with the same `prefix` rows.
 struct Case {

@@ -5,17 +5,20 @@ mod tests;
 #[cfg(test)]
 mod transport;
 
-use super::head::{Head, log_sum_exp, weighted_sum};
-use crate::{Divergence, Emd};
+use super::ReferenceBackend;
+use super::buffers::Matrix;
+use super::head::{Head, check_targets, exact, log_sum_exp, weighted_sum};
+use crate::check::shape;
+use crate::contract::{DistanceOps, Divergence, Emd, Result, check_distance};
 
 impl Head<'_> {
-    /// See [`crate::Layers::linear_divergence`].
+    /// See [`crate::DistanceOps::linear_divergence`].
     #[must_use]
     pub fn divergence(&self, hidden: &[f64], reference: &[f64], kind: Divergence) -> (Vec<f64>, Vec<f64>) {
         self.distances(hidden, self.rows(reference), |logits, reference| divergence(logits, &reference, kind))
     }
 
-    /// See [`crate::Layers::linear_emd`].
+    /// See [`crate::DistanceOps::linear_emd`].
     #[must_use]
     pub fn emd(&self, hidden: &[f64], targets: &[u32], kind: Emd) -> (Vec<f64>, Vec<f64>) {
         let units = self.stored(&unit_rows(self.weight, self.inp));
@@ -89,4 +92,38 @@ fn difference(a: &[f64], b: &[f64]) -> Vec<f64> {
 
 fn dot(a: &[f64], b: &[f64]) -> f64 {
     a.iter().zip(b).map(|(a, b)| a * b).sum()
+}
+
+impl DistanceOps for ReferenceBackend {
+    fn linear_divergence(
+        &self,
+        hidden: &Matrix,
+        reference: &Matrix,
+        head: crate::Head<'_, Self>,
+        kind: Divergence,
+        losses: &mut Vec<f64>,
+        d_hidden: &mut Matrix,
+    ) -> Result<()> {
+        check_distance("linear_divergence", hidden, head.weight.inp(), losses.len(), d_hidden)?;
+        shape("linear_divergence", "reference", reference, hidden.rows, hidden.cols)?;
+        let (values, gradient) = exact("linear_divergence", head)?.divergence(&hidden.values, &reference.values, kind);
+        (*losses, d_hidden.values) = (values, self.stored(gradient));
+        Ok(())
+    }
+
+    fn linear_emd(
+        &self,
+        hidden: &Matrix,
+        head: crate::Head<'_, Self>,
+        targets: &Vec<u32>,
+        kind: Emd,
+        distances: &mut Vec<f64>,
+        d_hidden: &mut Matrix,
+    ) -> Result<()> {
+        check_targets("linear_emd", hidden, head, targets, distances.len())?;
+        shape("linear_emd", "d_hidden", d_hidden, hidden.rows, hidden.cols)?;
+        let (values, gradient) = exact("linear_emd", head)?.emd(&hidden.values, targets, kind);
+        (*distances, d_hidden.values) = (values, self.stored(gradient));
+        Ok(())
+    }
 }

@@ -3,6 +3,7 @@
 use super::*;
 use crate::conformance::Source;
 use crate::reference::Rounding;
+use crate::reference::finite_differences::check;
 
 /// Three tokens: the second is orthogonal to the first, the third opposite.
 const TOKENS: [f64; 6] = [1.0, 0.0, 0.0, 1.0, -1.0, 0.0];
@@ -122,4 +123,22 @@ fn a_softcap_acts_on_the_logits_of_both_models() {
     assert_close(&head.logits(&hidden), &[3.0, -4.0]);
     let (mse, gradient) = head.divergence(&hidden, &[0.0, 1e3], Divergence::Mse);
     assert_close(&[mse[0], gradient[0], gradient[1]], &[45.0, 3.0 * 0.64, -9.0 * 0.36]);
+}
+
+#[test]
+fn distances_at_the_head() {
+    let mut source = Source::new(20);
+    let (weight, bias, x, other) = (source.reals(7 * 4), source.reals(7), source.reals(3 * 4), source.reals(3 * 4));
+    // The cap is as large as a typical logit.
+    for softcap in [None, Some(2.0)] {
+        let head = Head { weight: &weight, bias: Some(&bias), inp: 4, softcap, rounding: Rounding::Exact };
+        for kind in [Divergence::Mse, Divergence::Kl] {
+            let f = |x: &[f64]| head.divergence(x, &other, kind);
+            check(&format!("{kind:?}"), &x, &[1.0; 3], &f(&x).1, |x| f(x).0);
+        }
+        for kind in [Emd::LowerBound, Emd::Exact] {
+            let f = |x: &[f64]| head.emd(x, &[6, 0, 3], kind);
+            check(&format!("{kind:?}"), &x, &[1.0; 3], &f(&x).1, |x| f(x).0);
+        }
+    }
 }

@@ -4,19 +4,9 @@
 //! requires it: for uploads, reads and fixed point. With [`Rounding::Bf16`] it is a straightforward bf16 implementation: every activation
 //! and every frozen weight is rounded when it is stored, and each operation is otherwise exact.
 
-mod attention;
-mod buffers;
-mod contract;
-mod fixed;
-mod head;
-mod linear;
-#[cfg(test)]
-mod tests;
-
-pub use buffers::{Cache, FrozenLinear, Matrix, Packing, RotaryTable, Table};
-
 use super::Rounding;
-use crate::Target;
+use super::buffers::Matrix;
+use crate::contract::{Backend, Result, Target};
 
 /// The f64 reference as a backend.
 #[derive(Clone, Copy, Debug)]
@@ -32,12 +22,12 @@ impl ReferenceBackend {
     }
 
     /// The values, as stored.
-    fn stored(&self, values: impl IntoIterator<Item = f64>) -> Vec<f64> {
+    pub(super) fn stored(&self, values: impl IntoIterator<Item = f64>) -> Vec<f64> {
         values.into_iter().map(|value| self.rounding.round(value)).collect()
     }
 
     /// Writes a gradient to its target.
-    fn give(&self, gradient: Vec<f64>, target: Target<'_, Matrix>) {
+    pub(super) fn give(&self, gradient: Vec<f64>, target: Target<'_, Matrix>) {
         match target {
             Target::Overwrite(matrix) => matrix.values = self.stored(gradient),
             Target::Add(matrix) => {
@@ -47,10 +37,28 @@ impl ReferenceBackend {
     }
 }
 
-fn widen(values: &[f32]) -> Vec<f64> {
+impl Backend for ReferenceBackend {
+    fn name(&self) -> &'static str {
+        "reference"
+    }
+
+    fn arithmetic(&self) -> Result<String> {
+        Ok(match self.rounding {
+            Rounding::Exact => "f64".into(),
+            Rounding::Bf16 => "f64, stored as bf16".into(),
+        })
+    }
+
+    /// Calls have taken effect when they return.
+    fn synchronize(&self) -> Result<()> {
+        Ok(())
+    }
+}
+
+pub(super) fn widen(values: &[f32]) -> Vec<f64> {
     values.iter().copied().map(f64::from).collect()
 }
 
-fn narrow(values: &[f64]) -> Vec<f32> {
+pub(super) fn narrow(values: &[f64]) -> Vec<f32> {
     values.iter().map(|&value| value as f32).collect()
 }

@@ -1,7 +1,6 @@
-//! This backend equals the reference, except that values are rounded to f32 when they are read.
+//! The backend equals the reference's functions, except that values are rounded to f32 when they are read.
 
-use super::super::Rounding;
-use super::ReferenceBackend;
+use super::{ReferenceBackend, Rounding};
 use crate::conformance::{Precision, check_errors, check_fixed_point, distance, families};
 
 fn exact() -> ReferenceBackend {

@@ -1,13 +1,17 @@
-//! Fixed point and the optimizer.
+//! Fixed point, and reductions over a flat vector.
 
-use crate::{AdamW, FLAG_NOT_FINITE};
+use super::ReferenceBackend;
+use crate::check::length;
+use crate::contract::{
+    Bucket, FLAG_NOT_FINITE, FixedPointOps, Result, Segment, check_bucket, check_limit_bits, check_segments,
+};
 
 /// `Ok(round(value * 2^exponent))`, ties to even, or `Err(flag)` if that exceeds `2^limit_bits`. The flag is the number of powers of two by
 /// which it does, or [`FLAG_NOT_FINITE`]. Uses integer arithmetic only.
 ///
 /// # Errors
 /// The flag.
-pub fn to_fixed(value: f32, exponent: i32, limit_bits: u32) -> Result<i64, i64> {
+pub fn to_fixed(value: f32, exponent: i32, limit_bits: u32) -> std::result::Result<i64, i64> {
     if !value.is_finite() {
         return Err(FLAG_NOT_FINITE);
     }
@@ -43,18 +47,61 @@ pub fn from_fixed(sum: i64, exponent: i32, divisor: f64) -> f32 {
     (sum as f64 * 2.0_f64.powi(-exponent) / divisor) as f32
 }
 
-/// One update of one parameter: the new `(parameter, first moment, second moment)`.
-#[must_use]
-pub fn adamw(parameter: f64, gradient: f64, first: f64, second: f64, settings: &AdamW) -> (f64, f64, f64) {
-    let gradient = gradient * settings.gradient_scale;
-    let first = settings.beta1 * first + (1.0 - settings.beta1) * gradient;
-    let second = settings.beta2 * second + (1.0 - settings.beta2) * gradient * gradient;
-    let t = settings.step as f64;
-    let first_unbiased = first / (1.0 - settings.beta1.powf(t));
-    let second_unbiased = second / (1.0 - settings.beta2.powf(t));
-    let decayed = parameter - settings.learning_rate * settings.weight_decay * parameter;
-    let step = settings.learning_rate * first_unbiased / (second_unbiased.sqrt() + settings.epsilon);
-    (decayed - step, first, second)
+impl FixedPointOps for ReferenceBackend {
+    /// The contract has f32 here, so the value is rounded to f32 before it is converted to fixed point.
+    fn accumulate_fixed(
+        &self,
+        gradient: &Vec<f64>,
+        bucket: &Bucket<'_>,
+        limit_bits: u32,
+        sums: &mut Vec<i64>,
+        flags: &mut Vec<i64>,
+    ) -> Result<()> {
+        const OPERATION: &str = "accumulate_fixed";
+        check_bucket(OPERATION, bucket, gradient.len(), sums.len())?;
+        length(OPERATION, "flags", flags.len(), bucket.segments.len())?;
+        check_limit_bits(OPERATION, limit_bits)?;
+        for number in bucket.members.clone() {
+            let Segment { range, exponent } = &bucket.segments[number];
+            for i in range.clone() {
+                let sum = &mut sums[i - bucket.elements.start];
+                match to_fixed(gradient[i] as f32, *exponent, limit_bits) {
+                    Ok(value) => *sum = sum.wrapping_add(value),
+                    Err(exceeded) => flags[number] = flags[number].max(exceeded),
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn fixed_to_gradient(
+        &self,
+        sums: &Vec<i64>,
+        bucket: &Bucket<'_>,
+        divisor: f64,
+        gradient: &mut Vec<f64>,
+    ) -> Result<()> {
+        check_bucket("fixed_to_gradient", bucket, gradient.len(), sums.len())?;
+        for segment in &bucket.segments[bucket.members.clone()] {
+            for i in segment.range.clone() {
+                let sum = sums[i - bucket.elements.start];
+                gradient[i] = f64::from(from_fixed(sum, segment.exponent, divisor));
+            }
+        }
+        Ok(())
+    }
+
+    /// Infinity for a segment that contains a NaN, which a maximum would ignore.
+    fn max_abs(&self, vector: &Vec<f64>, segments: &[Segment]) -> Result<Vec<f32>> {
+        check_segments("max_abs", segments, vector.len())?;
+        let size = |value: &f64| if value.is_nan() { f64::INFINITY } else { value.abs() };
+        let largest = |segment: &Segment| vector[segment.range.clone()].iter().map(size).fold(0.0, f64::max) as f32;
+        Ok(segments.iter().map(largest).collect())
+    }
+
+    fn squared_norm(&self, vector: &Vec<f64>) -> Result<f64> {
+        Ok(vector.iter().map(|value| value * value).sum())
+    }
 }
 
 #[cfg(test)]

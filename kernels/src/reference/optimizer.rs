@@ -1,33 +1,24 @@
-//! [`Optimization`] of the reference backend.
+//! AdamW, and elementwise operations on flat vectors.
 
-use crate::check;
-use crate::check::length;
-use crate::contract::{AdamW, Bucket, Optimization, Result, Segment};
-use crate::reference::Rounding;
-use crate::reference::backend::{ReferenceBackend, fixed};
+use super::{ReferenceBackend, Rounding};
+use crate::check::{self, length};
+use crate::contract::{AdamW, OptimizerOps, Result, check_adamw};
 
-impl Optimization for ReferenceBackend {
-    fn accumulate_fixed(
-        &self,
-        gradient: &Vec<f64>,
-        bucket: &Bucket<'_>,
-        limit_bits: u32,
-        sums: &mut Vec<i64>,
-        flags: &mut Vec<i64>,
-    ) -> Result<()> {
-        fixed::accumulate(gradient, bucket, limit_bits, sums, flags)
-    }
+/// One update of one parameter: the new `(parameter, first moment, second moment)`.
+#[must_use]
+pub fn adamw(parameter: f64, gradient: f64, first: f64, second: f64, settings: &AdamW) -> (f64, f64, f64) {
+    let gradient = gradient * settings.gradient_scale;
+    let first = settings.beta1 * first + (1.0 - settings.beta1) * gradient;
+    let second = settings.beta2 * second + (1.0 - settings.beta2) * gradient * gradient;
+    let t = settings.step as f64;
+    let first_unbiased = first / (1.0 - settings.beta1.powf(t));
+    let second_unbiased = second / (1.0 - settings.beta2.powf(t));
+    let decayed = parameter - settings.learning_rate * settings.weight_decay * parameter;
+    let step = settings.learning_rate * first_unbiased / (second_unbiased.sqrt() + settings.epsilon);
+    (decayed - step, first, second)
+}
 
-    fn fixed_to_gradient(
-        &self,
-        sums: &Vec<i64>,
-        bucket: &Bucket<'_>,
-        divisor: f64,
-        gradient: &mut Vec<f64>,
-    ) -> Result<()> {
-        fixed::to_gradient(sums, bucket, divisor, gradient)
-    }
-
+impl OptimizerOps for ReferenceBackend {
     fn add_scaled(&self, x: &mut Vec<f64>, scale: f32, y: &Vec<f64>, first: usize) -> Result<()> {
         check::range("add_scaled", first, x.len(), y.len())?;
         x.iter_mut().zip(&y[first..]).for_each(|(x, y)| *x += f64::from(scale) * y);
@@ -59,14 +50,6 @@ impl Optimization for ReferenceBackend {
         Ok(())
     }
 
-    fn max_abs(&self, vector: &Vec<f64>, segments: &[Segment]) -> Result<Vec<f32>> {
-        fixed::max_abs(vector, segments)
-    }
-
-    fn squared_norm(&self, vector: &Vec<f64>) -> Result<f64> {
-        Ok(vector.iter().map(|value| value * value).sum())
-    }
-
     fn adamw(
         &self,
         parameters: &mut Vec<f64>,
@@ -75,6 +58,11 @@ impl Optimization for ReferenceBackend {
         second_moment: &mut Vec<f64>,
         settings: &AdamW,
     ) -> Result<()> {
-        fixed::adamw(parameters, gradient, first_moment, second_moment, settings)
+        check_adamw(settings, parameters.len(), gradient.len(), first_moment.len(), second_moment.len())?;
+        let moments = first_moment.iter_mut().zip(second_moment);
+        for ((parameter, gradient), (first, second)) in parameters.iter_mut().zip(gradient).zip(moments) {
+            (*parameter, *first, *second) = adamw(*parameter, *gradient, *first, *second, settings);
+        }
+        Ok(())
     }
 }

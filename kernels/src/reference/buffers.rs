@@ -1,11 +1,54 @@
-//! [`Buffers`] of the reference backend.
+//! Buffers of the backend: plain vectors with their shapes.
 
+use super::backend::{narrow, widen};
+use super::{ReferenceBackend, Rounding};
 use crate::PackedLayout;
-use crate::check::{ensure, length};
-use crate::contract::{Buffers, Result};
-use crate::reference::Rounding;
-use crate::reference::backend::buffers::{Matrix, Packing};
-use crate::reference::backend::{ReferenceBackend, narrow, widen};
+use crate::check::{Shaped, ensure, length};
+use crate::contract::{Buffers, Result, check_packing};
+
+/// A row-major f64 matrix.
+#[derive(Clone, Debug)]
+pub struct Matrix {
+    pub(super) values: Vec<f64>,
+    pub(super) rows: usize,
+    pub(super) cols: usize,
+}
+
+impl Matrix {
+    /// The whole matrix, row-major, in f64.
+    #[must_use]
+    pub fn values(&self) -> &[f64] {
+        &self.values
+    }
+}
+
+impl Shaped for Matrix {
+    fn rows(&self) -> usize {
+        self.rows
+    }
+
+    fn cols(&self) -> usize {
+        self.cols
+    }
+}
+
+/// A layout, and the position of every row.
+#[derive(Clone, Debug)]
+pub struct Packing {
+    pub(super) layout: PackedLayout,
+    pub(super) positions: Vec<u32>,
+}
+
+impl Packing {
+    pub(super) fn new(layout: &PackedLayout) -> Result<Self> {
+        check_packing(layout, false)?;
+        Ok(Self { layout: layout.clone(), positions: layout.positions() })
+    }
+
+    pub(super) fn tokens(&self) -> usize {
+        self.positions.len()
+    }
+}
 
 impl Buffers for ReferenceBackend {
     type Activations = Matrix;
