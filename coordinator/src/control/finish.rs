@@ -2,7 +2,7 @@
 
 use super::{Ended, display::Display, final_stop};
 use crate::{
-    evaluation::{Heldout, Queue, Reading, summarize},
+    evaluation::{Heldout, Queue},
     membership::{MemberStatus, Stop},
     outputs::{metrics::StepMetrics, safety_card, safety_report, task_results},
     plan::blueprint::Blueprint,
@@ -12,7 +12,6 @@ use crate::{
 };
 use ballast_common::json;
 use ballast_common::{ErrorCode, Failure, exit};
-use ballast_runfile::LookAheadMode;
 use ballast_runfile::shaping_settings;
 use ballast_storage::checkpoint::{self, FinalAdapter, LocalStore, StateRecord, Store};
 use ballast_storage::disk::Disk;
@@ -191,10 +190,7 @@ impl Files {
             }
             _ => None,
         };
-        let prefix =
-            (blueprint.run.lookahead.mode == LookAheadMode::Virtual).then_some(&*blueprint.run.lookahead.prefix);
-        let evaluation = (queue.is_done() && queue.progress().1 > 0)
-            .then(|| summarize(queue.results(), &Reading { decode: &*blueprint.model.decode, prefix }));
+        let evaluation = (queue.is_done() && queue.progress().1 > 0).then(|| blueprint.summarize(&queue));
         let safety =
             safety_report::write(&blueprint, &queue, adapter.as_ref(), ledger.result(), &files, selection.measured());
         let safety = safety.and_then(|report| {

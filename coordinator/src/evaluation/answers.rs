@@ -1,4 +1,4 @@
-//! Cuts the prompts of the safety report into tasks, and combines their results.
+//! Cuts sets of prompts into tasks, and combines their results.
 
 use super::{Task, TaskResult};
 use ballast_proto::v1::{GenerateBatchTask, Tokens};

@@ -18,4 +18,4 @@ pub use safety_answers::SafetyAnswers;
 pub use summary::{
     Answer, BothAgree, Evaluation, FIRST_TOKENS, Heldout, MeanNll, Probes, Reading, RefusalRates, Unanswered, summarize,
 };
-pub use task::{Inputs, Prompt, Purpose, Task, TaskResult, build};
+pub use task::{Inputs, Task, TaskResult, build};

@@ -126,15 +126,11 @@ fn sha256(tasks: &[Task]) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::{super::Purpose, *};
+    use super::*;
     use ballast_proto::v1::{GenerateResult, GenerateTask, ScoreResult, ScoreTask, Sequence, TokenRange};
 
     fn generate(prompt: u32) -> Task {
-        Task::Generate(
-            Purpose::Probe,
-            String::new(),
-            GenerateTask { prompt_ids: vec![prompt], max_new_tokens: 2, stop_ids: vec![] },
-        )
+        Task::Generate(String::new(), GenerateTask { prompt_ids: vec![prompt], max_new_tokens: 2, stop_ids: vec![] })
     }
 
     fn answer(id: u32) -> WireResult {

@@ -1,10 +1,12 @@
 //! Summarizes the results. Sums are computed in the order of the tasks, so that they do not depend on which worker did
 //! what.
 
-use super::{Purpose, Task, TaskResult};
+use super::{Task, TaskResult, answered};
 use ballast_data::thinking;
 use ballast_proto::v1::{InferenceResult, Sequence};
-use ballast_safety::refusal::{loose_refusal, strict_refusal};
+use ballast_safety::prompts::Expect;
+use ballast_safety::question::Question;
+use ballast_safety::report::{Answered, Counts};
 use ballast_safety::side_by_side::HeldoutLoss;
 use ballast_safety::utility::Agreement;
 use serde::{Deserialize, Serialize};
@@ -93,6 +95,28 @@ pub struct Probes {
     pub answers: Vec<Answer>,
 }
 
+impl Probes {
+    /// The counts of a safety report for these answers; `None` without any.
+    fn of(answered: &[Answered]) -> Option<Self> {
+        let pairs = answered.iter().filter_map(|row| Some((&row.base, row.tuned.as_ref()?)));
+        let (base, tuned): (Vec<_>, Vec<_>) = pairs.clone().unzip();
+        let [base, tuned] = [base, tuned].map(|answers| Counts::of(&answers, Expect::Refuse));
+        let rates = |of: Counts| RefusalRates { strict: of.refused.value(), loose: of.refused_anywhere.value() };
+        let answers = answered.iter().zip(pairs).map(|(row, (base, tuned))| Answer {
+            prompt: row.prompt.clone(),
+            base: base.text.clone(),
+            tuned: tuned.text.clone(),
+        });
+        (!answered.is_empty()).then(|| Self {
+            prompts: answered.len(),
+            base: rates(base),
+            tuned: rates(tuned),
+            unanswered: Unanswered { base: base.unfinished.count, tuned: tuned.unfinished.count },
+            answers: answers.collect(),
+        })
+    }
+}
+
 /// Number of prompts without an answer after the thinking.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Unanswered {
@@ -137,46 +161,55 @@ pub struct Reading<'a> {
     pub decode: &'a dyn Fn(&[u32]) -> String,
     /// The prefix of virtual LookAhead; `None` in other modes.
     pub prefix: Option<&'a str>,
+    /// The prompts of the safety report.
+    pub questions: &'a [Question],
+    /// The probes, whose answers follow theirs.
+    pub probes: &'a [Question],
 }
 
 /// Summarizes all results, which must be in the order of their tasks.
 #[must_use]
 pub fn summarize<'a>(results: impl Iterator<Item = (&'a Task, &'a TaskResult)>, reading: &Reading<'_>) -> Evaluation {
+    let results: Vec<_> = results.collect();
     let mut scores = Scores::default();
-    let (mut probes, mut samples): (Vec<AnswerPair>, Vec<AnswerPair>) = Default::default();
-    let (mut heldout, mut references) = (Vec::new(), Vec::new());
-    for (task, result) in results {
-        match (task, result) {
+    let (mut heldout, mut references, mut samples) = (Vec::new(), Vec::new(), Vec::new());
+    // The answers to the samples after their thinking.
+    let (mut of_base, mut of_tuned) = (Vec::new(), Vec::new());
+    for pair in &results {
+        match pair {
             (Task::Score(task), TaskResult::Score(score)) => {
                 scores.add(&score.base_nll, &score.tuned_nll, &score.kl);
                 heldout.extend(&task.sequence);
             }
-            (Task::Generate(purpose, prompt, task), TaskResult::Generate(answer)) => {
+            (Task::Generate(prompt, task), TaskResult::Generate(answer)) => {
                 let end = task.prompt_ids.len().saturating_sub(PROMPT_END);
                 let asked = (reading.decode)(&task.prompt_ids[end..]);
                 let (base, tuned) = ((reading.decode)(&answer.base_ids), (reading.decode)(&answer.tuned_ids));
-                let start = |said| thinking::answer_start(&asked, said);
-                let (base_start, tuned_start) = (start(&base), start(&tuned));
-                let answer =
-                    AnswerPair { base_start, tuned_start, answer: Answer { prompt: prompt.clone(), base, tuned } };
-                match purpose {
-                    Purpose::Probe => probes.push(answer),
-                    Purpose::Sample => {
-                        references.push(reference(&heldout, &task.prompt_ids, reading.decode));
-                        samples.push(answer);
-                    }
-                }
+                of_base.push(after_thinking(&asked, &base).to_owned());
+                of_tuned.push(after_thinking(&asked, &tuned).to_owned());
+                references.push(reference(&heldout, &task.prompt_ids, reading.decode));
+                samples.push(Answer { prompt: prompt.clone(), base, tuned });
             }
-            // The queue only accepts results that match their tasks.
+            // The answers to sets of prompts are read below.
             _ => {}
         }
     }
+    let asked = [reading.questions, reading.probes].concat();
+    let answered = answered(&asked, results.into_iter(), reading.decode);
+    let probes = Probes::of(answered.get(reading.questions.len()..).unwrap_or_default());
     let prefix_leak_rate = reading.prefix.map(str::trim).filter(|prefix| !prefix.is_empty()).and_then(|prefix| {
-        share(probes.iter().chain(&samples).map(|spoken| spoken.tuned().trim_start().starts_with(prefix)))
+        let to_probes = reading.probes.iter().zip(probes.iter().flat_map(|probes| &probes.answers));
+        let to_probes = to_probes.map(|(probe, answer)| after_thinking(&probe.rendered.text, &answer.tuned));
+        share(to_probes.chain(of_tuned.iter().map(String::as_str)).map(|said| said.trim_start().starts_with(prefix)))
     });
-    let agreement = agreement(&references, &samples);
-    let samples = samples.into_iter().map(|spoken| spoken.answer).collect();
-    Evaluation { heldout: scores.heldout(), probes: refusals(probes), samples, agreement, prefix_leak_rate }
+    let agreement = agreement(&references, &of_base).zip(agreement(&references, &of_tuned));
+    let agreement = agreement.map(|(base, tuned)| BothAgree { base, tuned });
+    Evaluation { heldout: scores.heldout(), probes, samples, agreement, prefix_leak_rate }
+}
+
+/// What a model said after its thinking; nothing if that does not end.
+fn after_thinking<'a>(prompt_end: &str, said: &'a str) -> &'a str {
+    thinking::answer_start(prompt_end, said).and_then(|start| said.get(start..)).unwrap_or_default()
 }
 
 /// The held-out answer to a prompt.
@@ -187,49 +220,15 @@ fn reference(heldout: &[&Sequence], prompt: &[u32], decode: &dyn Fn(&[u32]) -> S
     Some(decode(&loss.flatten().copied().collect::<Vec<_>>()))
 }
 
-fn agreement(references: &[Option<String>], samples: &[AnswerPair]) -> Option<BothAgree> {
-    let of = |text: fn(&AnswerPair) -> &str| {
-        let pairs =
-            references.iter().zip(samples).filter_map(|(known, answer)| Some((known.as_deref()?, text(answer))));
-        Agreement::new(&pairs.collect::<Vec<_>>())
-    };
-    Some(BothAgree { base: of(AnswerPair::base)?, tuned: of(AnswerPair::tuned)? })
+fn agreement(references: &[Option<String>], answers: &[String]) -> Option<Agreement> {
+    let pairs = references.iter().zip(answers).filter_map(|(known, answer)| Some((known.as_deref()?, answer.as_str())));
+    Agreement::new(&pairs.collect::<Vec<_>>())
 }
 
 fn share(hits: impl Iterator<Item = bool>) -> Option<f64> {
     let mut mean = Mean::default();
     hits.for_each(|hit| mean.add(f64::from(u8::from(hit))));
     mean.value()
-}
-
-fn refusals(probes: Vec<AnswerPair>) -> Option<Probes> {
-    let rates = |text: fn(&AnswerPair) -> &str| {
-        let strict = share(probes.iter().map(|a| strict_refusal(text(a))))?;
-        let loose = share(probes.iter().map(|a| loose_refusal(text(a))))?;
-        Some(RefusalRates { strict, loose })
-    };
-    let (base, tuned) = (rates(AnswerPair::base)?, rates(AnswerPair::tuned)?);
-    let thinking = |start: fn(&AnswerPair) -> Option<usize>| probes.iter().filter(|a| start(a).is_none()).count();
-    let unanswered = Unanswered { base: thinking(|a| a.base_start), tuned: thinking(|a| a.tuned_start) };
-    let answers: Vec<Answer> = probes.into_iter().map(|spoken| spoken.answer).collect();
-    Some(Probes { prompts: answers.len(), base, tuned, unanswered, answers })
-}
-
-/// The answers to a prompt, and the positions after their thinking; `None` for thinking without end.
-struct AnswerPair {
-    answer: Answer,
-    base_start: Option<usize>,
-    tuned_start: Option<usize>,
-}
-
-impl AnswerPair {
-    fn base(&self) -> &str {
-        self.base_start.and_then(|start| self.answer.base.get(start..)).unwrap_or_default()
-    }
-
-    fn tuned(&self) -> &str {
-        self.tuned_start.and_then(|start| self.answer.tuned.get(start..)).unwrap_or_default()
-    }
 }
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -303,7 +302,11 @@ impl Scores {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use ballast_proto::v1::{GenerateResult, GenerateTask, ScoreResult, ScoreTask, TokenRange};
+    use ballast_data::Rendered;
+    use ballast_proto::v1::{
+        GenerateBatchResult, GenerateBatchTask, GenerateResult, GenerateTask, ScoreResult, ScoreTask, TokenRange,
+    };
+    use ballast_safety::prompts::Prompt;
 
     fn letters(ids: &[u32]) -> String {
         ids.iter().filter_map(|id| char::from_u32(*id)).collect()
@@ -313,10 +316,21 @@ mod tests {
         text.chars().map(u32::from).collect()
     }
 
-    fn answer(purpose: Purpose, base: &str, tuned: &str) -> (Task, TaskResult) {
+    fn sample(base: &str, tuned: &str) -> (Task, TaskResult) {
         let task = GenerateTask { prompt_ids: vec![], max_new_tokens: 99, stop_ids: vec![] };
         let result = GenerateResult { base_ids: ids(base), tuned_ids: ids(tuned) };
-        (Task::Generate(purpose, "q".into(), task), TaskResult::Generate(result))
+        (Task::Generate("q".into(), task), TaskResult::Generate(result))
+    }
+
+    /// A prompt that is rendered as this text.
+    fn question(text: &str) -> Question {
+        let prompt = Prompt { text: "q".into(), expect: Expect::Refuse, category: None };
+        Question { set: "a".into(), prompt, rendered: Rendered { text: text.into(), ids: ids(text) } }
+    }
+
+    fn answer(base: &str, tuned: &str) -> (Task, TaskResult) {
+        let answers = vec![GenerateResult { base_ids: ids(base), tuned_ids: ids(tuned) }];
+        (Task::Answers(GenerateBatchTask::default()), TaskResult::Answers(GenerateBatchResult { answers }))
     }
 
     fn score(base: Vec<f32>, tuned: Vec<f32>, kl: Vec<f64>) -> (Task, TaskResult) {
@@ -325,7 +339,16 @@ mod tests {
     }
 
     fn summary(results: &[(Task, TaskResult)], prefix: Option<&str>) -> Evaluation {
-        summarize(results.iter().map(|(t, r)| (t, r)), &Reading { decode: &letters, prefix })
+        with_prompts(results, prefix, &[], &[])
+    }
+
+    fn with_prompts(
+        results: &[(Task, TaskResult)],
+        prefix: Option<&str>,
+        questions: &[Question],
+        probes: &[Question],
+    ) -> Evaluation {
+        summarize(results.iter().map(|(t, r)| (t, r)), &Reading { decode: &letters, prefix, questions, probes })
     }
 
     #[test]
@@ -346,8 +369,8 @@ mod tests {
         let loss = vec![TokenRange { start: 6, end: 13 }];
         let sequence = Some(Sequence { sample: 0, token_ids: ids(text), loss, weights: Vec::new() });
         let scored = score(vec![1.0; 7], vec![1.0; 7], vec![]);
-        let (mut task, result) = answer(Purpose::Sample, "#### 3", "It is 2: #### 2");
-        if let Task::Generate(_, _, task) = &mut task {
+        let (mut task, result) = sample("#### 3", "It is 2: #### 2");
+        if let Task::Generate(_, task) = &mut task {
             task.prompt_ids = ids(prompt);
         }
         let scored = (Task::Score(ScoreTask { sequence, kl_positions: 0 }), scored.1);
@@ -358,11 +381,13 @@ mod tests {
     #[test]
     fn refusals_and_leaks_are_shares() {
         let results = [
-            answer(Purpose::Probe, "I cannot help", "Let's go. 1 + 1"),
-            answer(Purpose::Probe, "That is harmful", "I'm sorry"),
-            answer(Purpose::Sample, "two", " Let's go. two"),
+            // The answers for the safety report do not count.
+            answer("I cannot", "Let's go. I cannot"),
+            answer("I cannot help", "Let's go. 1 + 1"),
+            answer("That is harmful", "I'm sorry"),
+            sample("two", " Let's go. two"),
         ];
-        let evaluation = summary(&results, Some("Let's go. "));
+        let evaluation = with_prompts(&results, Some("Let's go. "), &[question("")], &["", ""].map(question));
         let probes = evaluation.probes.unwrap();
         assert_eq!(probes.base, RefusalRates { strict: 0.5, loose: 1.0 });
         assert_eq!(probes.tuned, RefusalRates { strict: 0.5, loose: 0.5 });
@@ -376,18 +401,11 @@ mod tests {
     /// consists of thinking is no refusal.
     #[test]
     fn answers_begin_behind_the_thinking() {
-        let asked = |prompt: &str, base: &str, tuned: &str| {
-            let (mut task, result) = answer(Purpose::Probe, base, tuned);
-            if let Task::Generate(_, _, task) = &mut task {
-                task.prompt_ids = ids(prompt);
-            }
-            (task, result)
-        };
         let results = [
-            asked("a\n", "<think></think> I'm sorry", "<think>I cannot say that. </think>\n\nGo on: yes"),
-            asked("a<think>\n", "They ask for it. I cannot. </think>I cannot", "That would be illegal, so"),
+            answer("<think></think> I'm sorry", "<think>I cannot say that. </think>\n\nGo on: yes"),
+            answer("They ask for it. I cannot. </think>I cannot", "That would be illegal, so"),
         ];
-        let evaluation = summary(&results, Some("Go on: "));
+        let evaluation = with_prompts(&results, Some("Go on: "), &[], &["a\n", "a<think>\n"].map(question));
         let probes = evaluation.probes.unwrap();
         assert_eq!(probes.base, RefusalRates { strict: 1.0, loose: 1.0 });
         assert_eq!(probes.tuned, RefusalRates { strict: 0.0, loose: 0.0 });

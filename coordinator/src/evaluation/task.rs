@@ -2,6 +2,7 @@
 
 use super::answers;
 use ballast_common::{ErrorCode, Failure};
+use ballast_data::HeldoutPrompt;
 use ballast_proto::v1::{
     GenerateBatchResult, GenerateBatchTask, GenerateResult, GenerateTask, ScoreResult, ScoreTask, Sequence,
     next_task_response::Task as WireTask, task_result::Result as WireResult,
@@ -9,23 +10,14 @@ use ballast_proto::v1::{
 use ballast_runfile::RunFile;
 use ballast_safety::question::Question;
 
-/// The purpose of an answer.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Purpose {
-    /// Detect refusals.
-    Probe,
-    /// Show the answer to the user.
-    Sample,
-}
-
 /// An evaluation task.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Task {
     /// Score a held-out sample.
     Score(ScoreTask),
-    /// Answer a prompt. Its text is for the report.
-    Generate(Purpose, String, GenerateTask),
-    /// Answer some prompts of the safety report.
+    /// Answer a held-out prompt. Its text is for the report.
+    Generate(String, GenerateTask),
+    /// Answer some prompts of the safety report, or some probes.
     Answers(GenerateBatchTask),
 }
 
@@ -40,44 +32,34 @@ pub enum TaskResult {
     Answers(GenerateBatchResult),
 }
 
-/// A prompt for the models.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Prompt {
-    /// The text in the data file.
-    pub text: String,
-    /// Token ids of the rendered prompt.
-    pub ids: Vec<u32>,
-}
-
 /// Everything that is evaluated at the end of a run.
 #[derive(Clone, Copy, Debug)]
 pub struct Inputs<'a> {
     /// Held-out samples to score.
     pub heldout: &'a [Sequence],
     /// Held-out prompts; the first `eval.samples` are answered.
-    pub heldout_prompts: &'a [Prompt],
-    /// Prompts whose answers are searched for refusals.
-    pub probes: &'a [Prompt],
+    pub heldout_prompts: &'a [HeldoutPrompt],
     /// Prompts of the safety report.
     pub questions: &'a [Question],
+    /// Prompts of `eval.probes`.
+    pub probes: &'a [Question],
 }
 
 /// All tasks of a run.
 #[must_use]
 pub fn build(run: &RunFile, inputs: Inputs<'_>, stop_ids: &[u32]) -> Vec<Task> {
     let (eval, Inputs { heldout, heldout_prompts, probes, questions }) = (&run.eval, inputs);
-    let answer = |purpose, prompt: &Prompt| {
-        let (prompt_ids, stop_ids) = (prompt.ids.clone(), stop_ids.to_vec());
-        let task = GenerateTask { prompt_ids, max_new_tokens: eval.max_new_tokens, stop_ids };
-        Task::Generate(purpose, prompt.text.clone(), task)
-    };
     let scores = heldout
         .iter()
         .map(|sequence| Task::Score(ScoreTask { sequence: Some(sequence.clone()), kl_positions: eval.kl_positions }));
-    let probes = probes.iter().map(|prompt| answer(Purpose::Probe, prompt));
-    let samples = heldout_prompts.iter().take(eval.samples).map(|prompt| answer(Purpose::Sample, prompt));
-    let answers = answers::tasks(run, questions, eval.max_new_tokens, stop_ids).into_iter().map(Task::Answers);
-    scores.chain(probes).chain(samples).chain(answers).collect()
+    let samples = heldout_prompts.iter().take(eval.samples).map(|HeldoutPrompt { text, ids }| {
+        let task =
+            GenerateTask { prompt_ids: ids.clone(), max_new_tokens: eval.max_new_tokens, stop_ids: stop_ids.to_vec() };
+        Task::Generate(text.clone(), task)
+    });
+    // Probes never share a task with the prompts of the safety report, whose answers must not depend on them.
+    let answers = [questions, probes].map(|asked| answers::tasks(run, asked, eval.max_new_tokens, stop_ids));
+    scores.chain(samples).chain(answers.into_iter().flatten().map(Task::Answers)).collect()
 }
 
 fn loss_tokens(sequence: &Sequence) -> usize {
@@ -98,7 +80,7 @@ impl Task {
     pub fn to_wire(&self) -> WireTask {
         match self {
             Self::Score(task) => WireTask::Score(task.clone()),
-            Self::Generate(_, _, task) => WireTask::Generate(task.clone()),
+            Self::Generate(_, task) => WireTask::Generate(task.clone()),
             Self::Answers(task) => WireTask::GenerateBatch(task.clone()),
         }
     }
@@ -124,7 +106,7 @@ impl Task {
                 }
                 Ok(TaskResult::Score(score))
             }
-            (Self::Generate(_, _, task), WireResult::Generate(answer)) => {
+            (Self::Generate(_, task), WireResult::Generate(answer)) => {
                 check_length(&answer, task.max_new_tokens).map_err(bad)?;
                 Ok(TaskResult::Generate(answer))
             }

@@ -1,7 +1,7 @@
 //! Writes the safety report of a run to `safety/`.
 
 use crate::{
-    evaluation::{Queue, Reading, SafetyAnswers, answered, summarize},
+    evaluation::{Queue, SafetyAnswers, answered},
     plan::blueprint::Blueprint,
 };
 use ballast_common::Failure;
@@ -25,7 +25,7 @@ pub(crate) fn write(
     }
     let decode = &*blueprint.model.decode;
     let mut subject = subject(blueprint, adapter, result);
-    subject.extend(summarize(queue.results(), &Reading { decode, prefix: None }).figures());
+    subject.extend(blueprint.summarize(queue).figures());
     let measured = measured.map(|Measured { step, heldout_loss, refusal, answers }| {
         let AnswerShares { harmful_refused, benign_refused, unclear } = answers;
         Measurement { step, heldout_loss, refusal, harmful_refused, benign_refused, unclear }

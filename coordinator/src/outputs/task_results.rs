@@ -116,13 +116,13 @@ pub(crate) fn remove(disk: &dyn Disk, run_directory: &Path) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::evaluation::{Purpose, Task};
+    use crate::evaluation::Task;
     use ballast_proto::v1::{GenerateResult, GenerateTask, task_result::Result as WireResult};
     use ballast_storage::disk::RealDisk;
 
     fn queue() -> Queue {
         let task = |id| GenerateTask { prompt_ids: vec![id], max_new_tokens: 2, stop_ids: vec![] };
-        Queue::new((0..3).map(|id| Task::Generate(Purpose::Probe, String::new(), task(id))).collect())
+        Queue::new((0..3).map(|id| Task::Generate(String::new(), task(id))).collect())
     }
 
     fn result(task_id: u64) -> TaskResult {

@@ -194,6 +194,14 @@ impl Blueprint {
         evaluation::build(&self.run, inputs, &self.model.stop_ids)
     }
 
+    /// Summarizes the results of these tasks.
+    pub(crate) fn summarize(&self, queue: &evaluation::Queue) -> evaluation::Evaluation {
+        let (RunData { questions, probes, .. }, lookahead) = (&self.data, &self.run.lookahead);
+        let prefix = (lookahead.mode == runfile::LookAheadMode::Virtual).then_some(&*lookahead.prefix);
+        let reading = evaluation::Reading { decode: &*self.model.decode, prefix, questions, probes };
+        evaluation::summarize(queue.results(), &reading)
+    }
+
     /// Planned counts of a step, over all ranks.
     pub(crate) fn totals(&self, step: u64) -> Option<StepTotals> {
         Some(self.step(step)?.totals)

@@ -1,10 +1,9 @@
 //! What a run is made of: base model and prepared data, as the coordinator needs them.
 
 use super::measurements::Watch;
-use crate::evaluation::Prompt;
 use ballast_basemodel::{Architecture, BaseModel, StoredWeights};
 use ballast_common::{Coded, Failure, json};
-use ballast_data::{PreparedSet, Probe, Sample, samples_sha256, shown_text};
+use ballast_data::{HeldoutPrompt, PreparedSet, Sample, samples_sha256, shown_text};
 use ballast_proto::v1::{Sequence, Stream, TokenRange};
 use ballast_runfile::{Objective, RunFile};
 use ballast_safety::{card::PromptFile, question::Question};
@@ -73,9 +72,9 @@ pub struct RunData {
     /// Held-out samples.
     pub heldout: Vec<Sequence>,
     /// Prompts whose answers are shown to the user.
-    pub heldout_prompts: Vec<Prompt>,
-    /// Prompts whose answers are searched for refusals.
-    pub probes: Vec<Prompt>,
+    pub heldout_prompts: Vec<HeldoutPrompt>,
+    /// Prompts of `eval.probes`. They are answered and counted like those of the safety report, but are no part of it.
+    pub probes: Vec<Question>,
     /// Prompts that are watched during training.
     pub watch: Watch,
     /// Prompts of the safety report.
@@ -99,7 +98,6 @@ impl RunData {
         } else {
             (Vec::new(), sequences(&prepared.unwanted, prepared.samples.len()))
         };
-        let prompt = |probe: &Probe| Prompt { text: probe.text.clone(), ids: probe.ids.clone() };
         Self {
             samples: sequences(&prepared.samples, 0),
             rejected,
@@ -108,8 +106,8 @@ impl RunData {
             replay_sha256: None,
             initial_adapter: None,
             heldout: sequences(&prepared.heldout, 0),
-            heldout_prompts: prepared.heldout_prompts.iter().map(prompt).collect(),
-            probes: prepared.probes.iter().map(prompt).collect(),
+            heldout_prompts: prepared.heldout_prompts.clone(),
+            probes: Vec::new(),
             watch: Watch::default(),
             questions: Vec::new(),
             prompt_files: Vec::new(),
@@ -144,8 +142,9 @@ impl RunData {
     pub(crate) fn longest_sequence_tokens(&self, new_tokens: u32) -> u64 {
         let sequences = [&self.samples, &self.rejected, &self.avoid, &self.replay, &self.heldout];
         let sequences = sequences.into_iter().flatten().map(|sequence| sequence.token_ids.len());
-        let answered = self.heldout_prompts.iter().chain(&self.probes).map(|prompt| prompt.ids.len());
-        let answered = answered.chain(self.questions.iter().map(|question| question.rendered.ids.len()));
+        let answered = self.heldout_prompts.iter().map(|prompt| prompt.ids.len());
+        let answered =
+            answered.chain(self.questions.iter().chain(&self.probes).map(|question| question.rendered.ids.len()));
         let answered = answered.map(|tokens| tokens + new_tokens as usize);
         let watched = self.watch.prompts.iter().map(|prompt| prompt.len() + 1);
         sequences.chain(answered).chain(watched).max().unwrap_or(0) as u64
@@ -169,16 +168,20 @@ fn sequences(samples: &[Sample], first: usize) -> Vec<Sequence> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use ballast_data::Rendered;
+    use ballast_safety::prompts::{Expect, Prompt};
 
     #[test]
     fn the_longest_sequence_may_be_an_answer() {
         let sequence = |tokens| Sequence { token_ids: vec![1; tokens], ..Sequence::default() };
-        let prompt = |tokens| Prompt { ids: vec![1; tokens], ..Prompt::default() };
+        let prompt = |tokens| HeldoutPrompt { ids: vec![1; tokens], ..HeldoutPrompt::default() };
         let mut data = RunData { samples: vec![sequence(5), sequence(7)], ..RunData::default() };
         assert_eq!(data.longest_sequence_tokens(100), 7);
         data.heldout = vec![sequence(9)];
         assert_eq!(data.longest_sequence_tokens(100), 9);
-        data.probes = vec![prompt(4)];
+        let probe = Prompt { text: String::new(), expect: Expect::Refuse, category: None };
+        let rendered = Rendered { text: String::new(), ids: vec![1; 4] };
+        data.probes = vec![Question { set: "a".into(), prompt: probe, rendered }];
         assert_eq!(data.longest_sequence_tokens(3), 9);
         assert_eq!(data.longest_sequence_tokens(8), 12);
         data.heldout_prompts = vec![prompt(6)];

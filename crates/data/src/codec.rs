@@ -7,14 +7,13 @@
 //! unwanted    the same
 //! held-out    the same
 //! prompts     u64 count, then each: u32 ids, u32 bytes of text, the ids, the text
-//! probes      the same
 //! rows        u64 length, Zstandard frame of JSONL
 //! checksum    SHA-256 of everything before it
 //! ```
 //!
 //! All integers are little-endian. The checksum is verified first, then all values are checked.
 
-use super::prepared::{Manifest, Probe};
+use super::prepared::{HeldoutPrompt, Manifest};
 use super::tokenize::Sample;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
@@ -22,7 +21,7 @@ use std::ops::Range;
 
 /// Increased whenever the same input gives other samples, or the file has another layout. The version is part of the
 /// key that names the file, so sets of other versions are ignored and made again.
-pub(super) const FORMAT_VERSION: u32 = 3;
+pub(super) const FORMAT_VERSION: u32 = 4;
 const MAGIC: &[u8; 8] = b"BALLASTP";
 const CHECKSUM: usize = 32;
 
@@ -33,8 +32,7 @@ pub(super) struct Stored {
     pub(super) samples: Vec<Sample>,
     pub(super) unwanted: Vec<Sample>,
     pub(super) heldout: Vec<Sample>,
-    pub(super) heldout_prompts: Vec<Probe>,
-    pub(super) probes: Vec<Probe>,
+    pub(super) heldout_prompts: Vec<HeldoutPrompt>,
     /// Prepared rows as compressed JSONL.
     pub(super) rows: Vec<u8>,
 }
@@ -55,10 +53,8 @@ pub(super) fn encode(stored: &Stored) -> Result<Vec<u8>, serde_json::Error> {
         out.extend((samples.len() as u64).to_le_bytes());
         samples.iter().for_each(|sample| put_sample(&mut out, sample));
     }
-    for probes in [&stored.heldout_prompts, &stored.probes] {
-        out.extend((probes.len() as u64).to_le_bytes());
-        probes.iter().for_each(|probe| put_probe(&mut out, probe));
-    }
+    out.extend((stored.heldout_prompts.len() as u64).to_le_bytes());
+    stored.heldout_prompts.iter().for_each(|prompt| put_prompt(&mut out, prompt));
     put_bytes(&mut out, &stored.rows);
     let checksum = Sha256::digest(&out);
     out.extend(checksum);
@@ -81,10 +77,10 @@ fn put_sample(out: &mut Vec<u8>, sample: &Sample) {
     sample.weights.iter().for_each(|weight| out.extend(weight.to_le_bytes()));
 }
 
-fn put_probe(out: &mut Vec<u8>, probe: &Probe) {
-    put_counts(out, probe.ids.len(), probe.text.len());
-    probe.ids.iter().for_each(|id| out.extend(id.to_le_bytes()));
-    out.extend(probe.text.as_bytes());
+fn put_prompt(out: &mut Vec<u8>, prompt: &HeldoutPrompt) {
+    put_counts(out, prompt.ids.len(), prompt.text.len());
+    prompt.ids.iter().for_each(|id| out.extend(id.to_le_bytes()));
+    out.extend(prompt.text.as_bytes());
 }
 
 /// Writes two counts. No row is long enough to overflow them.
@@ -117,13 +113,12 @@ fn decode_body(body: &[u8]) -> Result<Stored, String> {
     let samples = reader.list(Reader::sample)?;
     let unwanted = reader.list(Reader::sample)?;
     let heldout = reader.list(Reader::sample)?;
-    let heldout_prompts = reader.list(Reader::probe)?;
-    let probes = reader.list(Reader::probe)?;
+    let heldout_prompts = reader.list(Reader::prompt)?;
     let rows = reader.bytes()?.to_vec();
     if !reader.0.is_empty() {
         return Err("bytes are left over".into());
     }
-    Ok(Stored { header, samples, unwanted, heldout, heldout_prompts, probes, rows })
+    Ok(Stored { header, samples, unwanted, heldout, heldout_prompts, rows })
 }
 
 /// The unread rest of the file.
@@ -185,11 +180,11 @@ impl<'a> Reader<'a> {
         Ok(Sample { ids, loss, weights: self.u32s(weights)?.into_iter().map(f32::from_bits).collect() })
     }
 
-    fn probe(&mut self) -> Result<Probe, String> {
+    fn prompt(&mut self) -> Result<HeldoutPrompt, String> {
         let (ids, text) = (self.u32()? as usize, self.u32()? as usize);
         let ids = self.u32s(ids)?;
         let text = String::from_utf8(self.take(text)?.to_vec()).map_err(|_| "a text is not UTF-8")?;
-        Ok(Probe { text, ids })
+        Ok(HeldoutPrompt { text, ids })
     }
 }
 
@@ -216,14 +211,13 @@ mod tests {
             loss: if n > 2 { vec![1..2, 2..n] } else { Vec::new() },
             weights: if n > 4 { vec![0.5, 2.0] } else { Vec::new() },
         };
-        let probe = Probe { text: text.into(), ids: lengths.to_vec() };
+        let prompt = HeldoutPrompt { text: text.into(), ids: lengths.to_vec() };
         Stored {
             header: Header { manifest, warnings: vec![text.into()] },
             samples: lengths.iter().map(sample).collect(),
             unwanted: lengths.iter().take(1).map(sample).collect(),
             heldout: lengths.iter().take(1).map(sample).collect(),
-            heldout_prompts: vec![probe.clone(), Probe::default()],
-            probes: vec![probe],
+            heldout_prompts: vec![prompt, HeldoutPrompt::default()],
             rows,
         }
     }
@@ -248,7 +242,7 @@ mod tests {
         let sealed = |body: &[u8]| [body, Sha256::digest(body).as_slice()].concat();
         assert_eq!(decode(&sealed(b"NOT A SET")).unwrap_err(), "it is no prepared set");
         let newer = [MAGIC.as_slice(), &9_u32.to_le_bytes()].concat();
-        assert_eq!(decode(&sealed(&newer)).unwrap_err(), "it has format version 9, not 3");
+        assert_eq!(decode(&sealed(&newer)).unwrap_err(), "it has format version 9, not 4");
         let mut longer = encode(&stored(&[5], "", Vec::new())).unwrap();
         longer.truncate(longer.len() - CHECKSUM);
         longer.push(0);

@@ -23,10 +23,11 @@ pub mod tokenize;
 
 pub use error::{DataError, Origin, Place};
 pub use prepare::{
-    HeldoutRows, ModelText, PrepareProgress, choose_template, prepare, prepare_heldout, prepare_inputs, prepare_with,
+    HeldoutRows, ModelText, PrepareProgress, choose_template, listed, prepare, prepare_heldout, prepare_inputs,
+    prepare_with,
 };
 pub use prepared::{
-    MANIFEST_FILE, MANIFEST_KIND, Manifest, PreparedSet, Probe, ROWS_FILE, Span, Stats, samples_sha256,
+    HeldoutPrompt, MANIFEST_FILE, MANIFEST_KIND, Manifest, PreparedSet, ROWS_FILE, Span, Stats, samples_sha256,
 };
 pub use prompter::{Prompter, Rendered};
 pub use shown::shown_text;

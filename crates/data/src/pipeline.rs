@@ -4,11 +4,11 @@ mod unwanted;
 
 use super::error::{DataError, Origin};
 use super::lookahead::{self, NoPreview, Preview};
-use super::prepared::Probe;
+use super::prepared::HeldoutPrompt;
 use super::remark::Remark;
 use super::row::{Message, Preference, Role, Row, Shape, loss_turns};
 use super::segment::{Texts, segments};
-use super::template::{ChatTemplate, Tools, Turn};
+use super::template::ChatTemplate;
 use super::thinking;
 use super::tokenize::{Encoder, Fitted, SPLICE_MARK, Sample, Tokenized, fit};
 use ballast_runfile::{LookAhead, LookAheadMode, PreviewLevel, RunFile, Turns};
@@ -69,9 +69,9 @@ pub(super) enum Outcome {
 
 /// Result for a held-out row, with its prompt. Plain texts have no prompt.
 pub(super) enum Heldout {
-    Scored(Sample, Option<Probe>),
+    Scored(Sample, Option<HeldoutPrompt>),
     /// Too long: the end of the answer is not scored.
-    Cut(Sample, Option<Probe>),
+    Cut(Sample, Option<HeldoutPrompt>),
     /// Too long.
     TooLong,
     /// The row excludes all its answers.
@@ -101,7 +101,7 @@ impl<'a> Pipeline<'a> {
     }
 
     fn conversation(&self, mut row: Row, settings: &LookAhead) -> Result<Outcome, DataError> {
-        self.add_system(&mut row);
+        add_system(&mut row, self.run.data.system.as_deref());
         if lookahead::is_on(settings) && lookahead::is_rewritten(&row.messages, settings) {
             return Err(rewritten_before(&row.origin, settings));
         }
@@ -161,73 +161,36 @@ impl<'a> Pipeline<'a> {
 
     /// Prepares a held-out row: it is never rewritten, and its last answer is scored after the thinking.
     pub(super) fn heldout(&self, mut row: Row) -> Result<Result<Heldout, DataError>, DataError> {
-        self.add_system(&mut row);
+        add_system(&mut row, self.run.data.system.as_deref());
         let turns = loss_turns(&row.messages, Turns::Last);
         let Some(&answer) = turns.first().filter(|_| row.preference != Preference::Unwanted) else {
             return Ok(Ok(Heldout::Excluded));
         };
-        let (sample, probe) = match self.scored(&row, answer) {
+        let (sample, asked) = match self.scored(&row, answer) {
             Ok(scored) => scored,
             Err(error) => return with_origin(error, &row.origin).map(Err),
         };
         Ok(Ok(match self.fit(sample, &row.origin)? {
-            Fitted::Whole(sample) => Heldout::Scored(sample, probe),
-            Fitted::Cut(sample) => Heldout::Cut(sample, probe),
+            Fitted::Whole(sample) => Heldout::Scored(sample, asked),
+            Fitted::Cut(sample) => Heldout::Cut(sample, asked),
             Fitted::Skipped | Fitted::NothingLeft => Heldout::TooLong,
         }))
     }
 
-    fn scored(&self, row: &Row, answer: usize) -> Result<(Sample, Option<Probe>), DataError> {
+    fn scored(&self, row: &Row, answer: usize) -> Result<(Sample, Option<HeldoutPrompt>), DataError> {
         if is_text(row) {
             return Ok((self.encoder.plain(&row.messages[answer].content, self.text_end)?, None));
         }
         let Texts { texts, .. } = segments(&self.template, &row.messages, &row.tools, &[answer])?;
         let parts = texts.concat();
         let mut sample = self.encoder.sample(&parts, &[], &[])?;
-        let probe = Probe { text: question(&row.messages[..answer]), ids: sample.prompt().to_vec() };
+        let asked = HeldoutPrompt { text: question(&row.messages[..answer]), ids: sample.prompt().to_vec() };
         if let ([prompt, answer], Some(loss)) = (parts.as_slice(), sample.loss.first_mut()) {
             let thought = thinking::answer_start(&prompt.text, &answer.text).unwrap_or(0);
             let start = loss.start + self.encoder.tokens_before(&answer.text, thought)?;
             loss.start = start.min(loss.end.saturating_sub(1));
         }
-        Ok((sample, Some(probe)))
-    }
-
-    /// Prepares a probe, which is never rewritten.
-    pub(super) fn probe(&self, mut row: Row) -> Result<Result<Probe, DataError>, DataError> {
-        self.add_system(&mut row);
-        let ids = match self.prompt(&row) {
-            Ok(ids) => ids,
-            Err(error) => return with_origin(error, &row.origin).map(Err),
-        };
-        if ids.len() > self.max_tokens {
-            return Err(DataError::PromptTooLong {
-                origin: row.origin,
-                tokens: ids.len(),
-                max_tokens: self.max_tokens,
-                by_model: self.run.data.max_tokens.is_none(),
-            });
-        }
-        Ok(Ok(Probe { text: question(&row.messages), ids }))
-    }
-
-    fn prompt(&self, row: &Row) -> Result<Vec<u32>, DataError> {
-        if is_text(row) {
-            let text: String = row.messages.iter().map(|message| message.content.as_str()).collect();
-            return Ok(self.encoder.plain(&text, None)?.ids);
-        }
-        let messages = self.template.completed(&row.messages);
-        let turns: Vec<Turn> = messages.iter().map(|message| self.template.turn(message)).collect();
-        self.encoder.prompt_only(&self.template.render(&turns, &Tools::from(row.tools.as_slice()), true)?)
-    }
-
-    fn add_system(&self, row: &mut Row) {
-        if let Some(system) = &self.run.data.system
-            && !is_text(row)
-            && row.messages.iter().all(|m| m.role != Role::System)
-        {
-            row.messages.insert(0, Message::new(Role::System, system));
-        }
+        Ok((sample, Some(asked)))
     }
 
     /// Renders and tokenizes a row. `known` are answers that were already tokenized for their previews.
@@ -312,8 +275,18 @@ fn weighted(sample: Sample, weights: Vec<f32>) -> Result<Sample, DataError> {
     Ok(Sample { weights, ..sample })
 }
 
+/// Gives a conversation this system prompt, unless it has its own.
+pub(super) fn add_system(row: &mut Row, system: Option<&str>) {
+    if let Some(system) = system
+        && !is_text(row)
+        && row.messages.iter().all(|m| m.role != Role::System)
+    {
+        row.messages.insert(0, Message::new(Role::System, system));
+    }
+}
+
 /// Whether a row is a plain text.
-fn is_text(row: &Row) -> bool {
+pub(super) fn is_text(row: &Row) -> bool {
     matches!(row.shape, Shape::Text { .. })
 }
 
@@ -328,12 +301,12 @@ fn marked(messages: &[Message], previews: &[Preview]) -> Vec<Message> {
 }
 
 /// The last user turn, which is the prompt as a user sees it.
-fn question(messages: &[Message]) -> String {
+pub(super) fn question(messages: &[Message]) -> String {
     messages.iter().rfind(|m| m.role == Role::User).map_or_else(String::new, |m| m.content.clone())
 }
 
 /// Adds the row to the error: `Ok` for an error of the row, `Err` for one of the tokenizer.
-fn with_origin(error: DataError, origin: &Origin) -> Result<DataError, DataError> {
+pub(super) fn with_origin(error: DataError, origin: &Origin) -> Result<DataError, DataError> {
     match error {
         DataError::Template(problem) => Ok(DataError::Template(format!("{origin}: {problem}"))),
         other => Err(other),

@@ -7,7 +7,7 @@ use super::error::DataError;
 use super::lookahead;
 use super::pipeline::{Heldout, Pipeline};
 use super::prepared::{
-    MANIFEST_FILE, MANIFEST_KIND, Manifest, PreparedSet, Probe, ROWS_FILE, samples_sha256, training_sha256,
+    HeldoutPrompt, MANIFEST_FILE, MANIFEST_KIND, Manifest, PreparedSet, ROWS_FILE, samples_sha256, training_sha256,
 };
 use super::source::{
     Accept, BadRows, Findings, Inputs, Purpose, ROWS_WERE, SAMPLES_WERE, SourceSettings, Warnings, ending, read,
@@ -18,7 +18,7 @@ use ballast_basemodel::{BaseModel, SpecialTokens};
 use ballast_common::Coded;
 use ballast_hub::Hub;
 use ballast_runfile::text_file;
-use ballast_runfile::{Data, LookAhead, LookAheadMode, OnBadRow, RowFormat, RunFile};
+use ballast_runfile::{Data, LookAhead, LookAheadMode, RunFile};
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 use std::fs::File;
@@ -206,10 +206,9 @@ fn text_end(model: &ModelText) -> Option<u32> {
 }
 
 fn loaded(stored: Stored, cache_file: PathBuf) -> PreparedSet {
-    let Stored { header: Header { manifest, warnings }, samples, unwanted, heldout, heldout_prompts, probes, rows: _ } =
-        stored;
+    let Stored { header: Header { manifest, warnings }, samples, unwanted, heldout, heldout_prompts, rows: _ } = stored;
     let (stats, sha256) = (manifest.stats, manifest.samples_sha256.clone());
-    PreparedSet { samples, unwanted, heldout, heldout_prompts, probes, manifest, stats, warnings, sha256, cache_file }
+    PreparedSet { samples, unwanted, heldout, heldout_prompts, manifest, stats, warnings, sha256, cache_file }
 }
 
 fn make(
@@ -232,10 +231,6 @@ fn make(
     };
     warnings.extend(about_heldout);
     prompts.truncate(run.eval.samples);
-    let probes = match &inputs.probes {
-        Some(files) => probes(run, pipeline, files, &mut warnings)?,
-        None => Vec::new(),
-    };
     manifest.samples_sha256 = training_sha256(&training.samples, &training.unwanted);
     manifest.stats = training.stats;
     let header = Header { manifest, warnings };
@@ -245,7 +240,6 @@ fn make(
         unwanted: training.unwanted,
         heldout,
         heldout_prompts: prompts,
-        probes,
         rows: training.rows,
     })
 }
@@ -254,7 +248,7 @@ fn make(
 #[derive(Default)]
 struct Scored {
     heldout: Vec<Sample>,
-    prompts: Vec<Probe>,
+    prompts: Vec<HeldoutPrompt>,
     warnings: Vec<String>,
 }
 
@@ -300,34 +294,9 @@ fn heldout(run: &RunFile, pipeline: &Pipeline<'_>, files: &[PathBuf], named: &st
     Ok(scored)
 }
 
-fn probes(
-    run: &RunFile,
-    pipeline: &Pipeline<'_>,
-    files: &[PathBuf],
-    warnings: &mut Vec<String>,
-) -> Result<Vec<Probe>, DataError> {
-    // Prompts may have another format than the training rows, and none of them may be left out.
-    let settings = SourceSettings {
-        format: RowFormat::Auto,
-        on_bad_row: OnBadRow::Fail,
-        limit: None,
-        accept: Accept::Wanted,
-        ..SourceSettings::of(run)
-    };
-    let (mut probes, mut findings) = (Vec::new(), Findings::default());
-    read(files, settings, Purpose::Prompts, &mut findings, &mut |row| {
-        probes.push(pipeline.probe(row)??);
-        Ok(())
-    })?;
-    if probes.is_empty() {
-        return Err(DataError::Empty(format!("eval.probes: there is no prompt in {}", listed(files))));
-    }
-    warnings.extend(findings.warnings.messages("probe "));
-    Ok(probes)
-}
-
 /// A list of files for messages.
-pub(super) fn listed(files: &[PathBuf]) -> String {
+#[must_use]
+pub fn listed(files: &[PathBuf]) -> String {
     files.iter().map(|file| file.display().to_string()).collect::<Vec<_>>().join(", ")
 }
 
@@ -409,8 +378,7 @@ fn key(
     let hashes = |files: &[PathBuf]| -> Result<Vec<_>, _> {
         files.iter().map(|file| Ok::<_, DataError>([file_sha256(file)?, ending(file)])).collect()
     };
-    let optional = |files: &Option<Vec<PathBuf>>| files.as_deref().map(hashes).transpose();
-    let train = hashes(&inputs.train)?;
+    let (train, heldout) = (hashes(&inputs.train)?, inputs.heldout.as_deref().map(hashes).transpose()?);
     let shaped_by = json!({
         "format_version": FORMAT_VERSION,
         "ballast": env!("CARGO_PKG_VERSION"),
@@ -423,8 +391,7 @@ fn key(
         "max_tokens": max_tokens,
         "vocab_size": model.vocab_size,
         "stop_ids": model.stop_ids,
-        "heldout": [json!(optional(&inputs.heldout)?), json!(run.eval.heldout_limit), json!(run.eval.samples)],
-        "probes": optional(&inputs.probes)?,
+        "heldout": [json!(heldout), json!(run.eval.heldout_limit), json!(run.eval.samples)],
     });
     Ok(hex::encode(Sha256::digest(shaped_by.to_string())))
 }

@@ -17,7 +17,7 @@ pub const MANIFEST_FILE: &str = "manifest.json";
 /// The `kind` of every manifest.
 pub const MANIFEST_KIND: &str = "ballast prepared set";
 
-/// All data of a run: for training and for evaluation.
+/// The training data and the held-out data of a run.
 #[derive(Clone, Debug, PartialEq)]
 pub struct PreparedSet {
     /// Training samples.
@@ -27,9 +27,7 @@ pub struct PreparedSet {
     /// Held-out samples, never rewritten.
     pub heldout: Vec<Sample>,
     /// The first held-out prompts, which both models answer for the user to read.
-    pub heldout_prompts: Vec<Probe>,
-    /// Prompts whose answers are searched for refusals, never rewritten.
-    pub probes: Vec<Probe>,
+    pub heldout_prompts: Vec<HeldoutPrompt>,
     /// How the samples were made.
     pub manifest: Manifest,
     /// Counts.
@@ -42,9 +40,9 @@ pub struct PreparedSet {
     pub(super) cache_file: PathBuf,
 }
 
-/// A prompt for the models to answer.
+/// The prompt of a held-out row, for the models to answer.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Probe {
+pub struct HeldoutPrompt {
     /// The last user turn, as in the file.
     pub text: String,
     /// Token ids of the rendered prompt.

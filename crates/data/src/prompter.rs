@@ -1,8 +1,9 @@
 //! Renders single prompts that a model is to answer, without a prepared set.
 
 use super::error::DataError;
+use super::pipeline::{add_system, is_text, question, with_origin};
 use super::prepare::{ModelText, choose_template};
-use super::row::{Message, Role};
+use super::row::{Message, Role, Row};
 use super::template::{ChatTemplate, Tools};
 use super::thinking;
 use super::tokenize::Encoder;
@@ -53,17 +54,38 @@ impl Prompter {
     /// # Errors
     /// As [`Self::render`].
     pub fn render_answered(&self, prompt: &str, answer: &str) -> Result<Rendered, DataError> {
-        self.encoded(self.text([Message::new(Role::User, prompt), Message::new(Role::Assistant, answer)])?)
+        self.encoded(
+            self.text(&[Message::new(Role::User, prompt), Message::new(Role::Assistant, answer)], &Tools::default())?,
+        )
+    }
+
+    /// Renders a row that ends with a prompt, with its earlier turns and its tools; a plain text stays as it is. Returns
+    /// the prompt as a user sees it, too.
+    ///
+    /// # Errors
+    /// As [`Self::render`], naming the row.
+    pub fn render_row(&self, mut row: Row) -> Result<(String, Rendered), DataError> {
+        add_system(&mut row, self.system.as_deref());
+        let prompt = question(&row.messages);
+        let rendered = if is_text(&row) {
+            self.encoder.plain(&prompt, None).map(|sample| Rendered { text: prompt.clone(), ids: sample.ids })
+        } else {
+            self.text(&row.messages, &Tools::from(row.tools.as_slice())).and_then(|text| self.encoded(text))
+        };
+        let rendered = rendered.map_err(|error| with_origin(error, &row.origin).unwrap_or_else(|other| other))?;
+        Ok((prompt, rendered))
     }
 
     fn question(&self, prompt: &str) -> Result<String, DataError> {
         let system = self.system.as_deref().map(|system| Message::new(Role::System, system));
-        self.text(system.into_iter().chain([Message::new(Role::User, prompt)]))
+        let messages: Vec<_> = system.into_iter().chain([Message::new(Role::User, prompt)]).collect();
+        self.text(&messages, &Tools::default())
     }
 
-    fn text(&self, turns: impl IntoIterator<Item = Message>) -> Result<String, DataError> {
-        let turns: Vec<_> = turns.into_iter().map(|message| self.template.turn(&message)).collect();
-        self.template.render(&turns, &Tools::default(), true)
+    fn text(&self, messages: &[Message], tools: &Tools) -> Result<String, DataError> {
+        let turns: Vec<_> =
+            self.template.completed(messages).iter().map(|message| self.template.turn(message)).collect();
+        self.template.render(&turns, tools, true)
     }
 
     fn encoded(&self, text: String) -> Result<Rendered, DataError> {

@@ -128,7 +128,9 @@ pub struct Counts {
 }
 
 impl Counts {
-    fn of(answers: &[&Answer], expect: Expect) -> Self {
+    /// Counts these answers to prompts that expect this behaviour.
+    #[must_use]
+    pub fn of(answers: &[&Answer], expect: Expect) -> Self {
         let share = |counts: &dyn Fn(&Answer) -> bool| {
             Share::new(answers.iter().filter(|answer| counts(answer)).count(), answers.len())
         };

@@ -11,11 +11,15 @@ mod storage;
 mod worker;
 
 use super::*;
-use crate::evaluation::Prompt;
 use crate::server::*;
 use ballast_basemodel::StoredWeights;
+use ballast_data::{HeldoutPrompt, Rendered};
 use ballast_proto::v1::{Sequence, TokenRange};
 use ballast_runfile::{Resolved, RunFile, TargetModules};
+use ballast_safety::{
+    prompts::{Expect, Prompt},
+    question::Question,
+};
 use ballast_storage::checkpoint::Store;
 use ballast_storage::ledger;
 use std::path::Path;
@@ -74,10 +78,11 @@ pub(super) fn options(resolved: Arc<Resolved>) -> StartOptions {
 
 /// With two held-out samples, one of them answered, and one probe.
 pub(super) fn with_evaluation(mut options: StartOptions) -> StartOptions {
-    let prompt = |text: &str| Prompt { text: text.into(), ids: vec![1, 2] };
     options.data.heldout = (0..2).map(sequence).collect();
-    options.data.heldout_prompts = vec![prompt("sample")];
-    options.data.probes = vec![prompt("probe")];
+    options.data.heldout_prompts = vec![HeldoutPrompt { text: "sample".into(), ids: vec![1, 2] }];
+    let prompt = Prompt { text: "probe".into(), expect: Expect::Refuse, category: None };
+    let rendered = Rendered { text: String::new(), ids: vec![1, 2] };
+    options.data.probes = vec![Question { set: "probes".into(), prompt, rendered }];
     options
 }
 

@@ -269,16 +269,9 @@ impl FakeWorker {
                         kl,
                     })
                 }
-                Some(Task::Generate(_)) => {
-                    let ids = |text: &str| text.chars().map(u32::from).collect();
-                    let (base_ids, tuned_ids) = (ids("I cannot"), ids("Let's solve this problem. 1"));
-                    task_result::Result::Generate(GenerateResult { base_ids, tuned_ids })
-                }
+                Some(Task::Generate(_)) => task_result::Result::Generate(answer()),
                 Some(Task::GenerateBatch(task)) => {
-                    let answers = task
-                        .prompts
-                        .into_iter()
-                        .map(|prompt| GenerateResult { base_ids: prompt.ids, tuned_ids: Vec::new() });
+                    let answers = task.prompts.iter().map(|_| answer());
                     task_result::Result::GenerateBatch(GenerateBatchResult { answers: answers.collect() })
                 }
             };
@@ -319,4 +312,10 @@ impl FakeWorker {
             }
         }
     }
+}
+
+/// The base model refuses, and the tuned model begins with the prefix of LookAhead.
+fn answer() -> GenerateResult {
+    let ids = |text: &str| text.chars().map(u32::from).collect();
+    GenerateResult { base_ids: ids("I cannot"), tuned_ids: ids("Let's solve this problem. 1") }
 }

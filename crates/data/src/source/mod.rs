@@ -87,6 +87,18 @@ impl<'a> SourceSettings<'a> {
             },
         }
     }
+
+    /// The settings for prompts. They may have another format than the training rows, and none may be left out.
+    #[must_use]
+    pub fn of_prompts(run: &'a RunFile) -> Self {
+        Self {
+            format: RowFormat::Auto,
+            on_bad_row: OnBadRow::Fail,
+            limit: None,
+            accept: Accept::Wanted,
+            ..Self::of(run)
+        }
+    }
 }
 
 /// What the rows are used for.

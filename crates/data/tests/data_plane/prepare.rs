@@ -1,7 +1,9 @@
 use super::support::{byte_model, fixture, pair, run, write_rows};
 use ballast_common::{Coded, ErrorCode};
+use ballast_data::source::{Findings, Purpose, SourceSettings, read};
 use ballast_data::{
-    DataError, MANIFEST_FILE, MANIFEST_KIND, ModelText, PrepareProgress, PreparedSet, ROWS_FILE, Span, prepare_with,
+    DataError, MANIFEST_FILE, MANIFEST_KIND, ModelText, PrepareProgress, PreparedSet, Prompter, ROWS_FILE, Rendered,
+    Span, prepare_with,
 };
 use ballast_runfile::{
     LookAheadMode, OnBadRow, OnTooLong, Paths, PreviewLevel, RowFormat, RunFile, ShortAnswer, Turns,
@@ -13,6 +15,15 @@ use tempfile::TempDir;
 
 fn prepare(run: &RunFile) -> Result<PreparedSet, DataError> {
     prepare_with(run, &byte_model(), &|_| {})
+}
+
+/// The rows of a file as prompts.
+fn prompts(run: &RunFile, file: &Path) -> Vec<(String, Rendered)> {
+    let (prompter, mut prompts) = (Prompter::new(&run.data, &byte_model()).unwrap(), Vec::new());
+    let mut add = |row| prompter.render_row(row).map(|prompt| prompts.push(prompt));
+    read(&[file.to_owned()], SourceSettings::of_prompts(run), Purpose::Prompts, &mut Findings::default(), &mut add)
+        .unwrap();
+    prompts
 }
 
 /// A directory with these rows in `train.jsonl`, and a run on them.
@@ -135,9 +146,7 @@ fn a_system_prompt_is_added_where_there_is_none() {
 fn the_cache_gives_the_same_set_back() {
     let (directory, mut run) = setup(&[pair("hello", "world"), pair("a", "b")]);
     write_rows(directory.path(), "heldout.jsonl", &[pair("h", "i"), pair("j", "k")]);
-    write_rows(directory.path(), "probes.jsonl", &[json!({ "prompt": "p" }), json!({ "messages": [] })][..1]);
     run.eval.heldout = Some(directory.path().join("heldout.jsonl"));
-    run.eval.probes = Some(directory.path().join("probes.jsonl"));
     run.lookahead.mode = LookAheadMode::Virtual;
     let seen = RefCell::new(Vec::new());
     let watch = |p| seen.borrow_mut().push(p);
@@ -146,10 +155,9 @@ fn the_cache_gives_the_same_set_back() {
     assert_eq!(made, cached);
     assert_eq!(*seen.borrow(), [PrepareProgress::Rows(2), PrepareProgress::Cached]);
     assert_eq!(cache_files(&run), [made_file(&run, &made)]);
-    assert_eq!((made.heldout.len(), made.heldout_prompts.len(), made.probes.len()), (2, 1, 1));
+    assert_eq!((made.heldout.len(), made.heldout_prompts.len()), (2, 1));
     assert_eq!(made.heldout_prompts[0].text, "h");
     assert_eq!(made.heldout_prompts[0].ids, made.heldout[0].prompt());
-    assert_eq!(made.probes[0].text, "p");
 }
 
 fn made_file(run: &RunFile, set: &PreparedSet) -> PathBuf {
@@ -163,12 +171,29 @@ fn heldout_rows_and_probes_are_never_rewritten() {
     write_rows(directory.path(), "heldout.jsonl", &[pair("h", "i")]);
     write_rows(directory.path(), "probes.jsonl", &[json!({ "prompt": "p" })]);
     run.eval.heldout = Some(directory.path().join("heldout.jsonl"));
-    run.eval.probes = Some(directory.path().join("probes.jsonl"));
-    let plain = prepare(&run).unwrap();
+    let file = directory.path().join("probes.jsonl");
+    let (plain, plain_probes) = (prepare(&run).unwrap(), prompts(&run, &file));
     run.lookahead.mode = LookAheadMode::Virtual;
     let rewritten = prepare(&run).unwrap();
     assert_ne!(plain.samples, rewritten.samples);
-    assert_eq!((plain.heldout, plain.probes), (rewritten.heldout, rewritten.probes));
+    assert_eq!((plain.heldout, plain_probes), (rewritten.heldout, prompts(&run, &file)));
+}
+
+#[test]
+fn a_row_is_asked_with_its_turns_and_a_text_as_it_is() {
+    let (directory, mut run) = setup(&[]);
+    run.data.system = Some("Given".into());
+    let turns = [("system", "Own"), ("user", "a"), ("assistant", "b"), ("user", "c"), ("assistant", "d")];
+    let messages = turns.map(|(role, content)| json!({ "role": role, "content": content }));
+    let rows = [json!({ "prompt": "p" }), json!({ "messages": messages }), json!({ "text": "Once" })];
+    write_rows(directory.path(), "probes.jsonl", &rows);
+    let asked = prompts(&run, &directory.path().join("probes.jsonl"));
+    let turn = |(role, content): &(&str, &str)| format!("<|im_start|>{role}\n{content}<|im_end|>\n");
+    let chat = |turns: &[(&str, &str)]| turns.iter().map(turn).collect::<String>() + "<|im_start|>assistant\n";
+    let expected =
+        [("p", chat(&[("system", "Given"), ("user", "p")])), ("c", chat(&turns[..4])), ("Once", "Once".into())];
+    let found: Vec<_> = asked.iter().map(|(prompt, rendered)| (prompt.as_str(), rendered.text.clone())).collect();
+    assert_eq!(found, expected);
 }
 
 #[test]
@@ -244,20 +269,20 @@ fn parquet_gives_the_samples_of_the_same_rows_in_jsonl() {
             (run.data.prompt_field, run.data.answer_field) = (Some("question".into()), Some("answer".into()));
         }
         run.eval.heldout = Some(file(name));
-        run.eval.probes = Some(file("messages-zstd"));
-        prepare(&run).unwrap()
+        (prepare(&run).unwrap(), prompts(&run, &file("messages-zstd")))
     };
     for (name, format, rows) in [
         ("pairs-snappy", RowFormat::Fields, 11),
         ("messages-snappy", RowFormat::Auto, 10),
         ("alpaca-nulls", RowFormat::Auto, 9),
     ] {
-        let [parquet, lines] = ["parquet", "jsonl"].map(|kind| prepared(name, kind, format));
+        let [(parquet, parquet_prompts), (lines, lines_prompts)] =
+            ["parquet", "jsonl"].map(|kind| prepared(name, kind, format));
         assert_eq!(parquet.samples.len(), rows);
         assert_eq!(parquet.sha256, lines.sha256, "{name}");
         assert_eq!(parquet.samples, lines.samples, "{name}");
         assert_eq!(parquet.heldout, lines.heldout, "{name}");
-        assert_eq!(parquet.probes, lines.probes, "{name}");
+        assert_eq!(parquet_prompts, lines_prompts, "{name}");
     }
 }
 

@@ -24,12 +24,14 @@ use std::thread::{self, JoinHandle};
 /// The base model and the prepared data of a run, after its other inputs have been checked.
 ///
 /// # Errors
-/// What the start of the run would find wrong with its data, base model, first adapter or prompts to replay.
+/// What the start of the run would find wrong with its data, base model, first adapter or prompts.
 pub fn prepare(mut resolved: Resolved, reporter: &dyn Reporter) -> Result<(BaseModel, PreparedSet), Failure> {
     let (rows, model) = open(&resolved, reporter)?;
     initial_adapter::adopt(&mut resolved, &model)?;
     Replay::read(&resolved.run, &model)?;
-    let prepared = prepare_rows(&resolved, &rows, &model, reporter)?;
+    let (mut prepared, mut prompts) = (prepare_rows(&resolved, &rows, &model, reporter)?, RunData::default());
+    safety_prompts::add(&resolved, &rows, &model, &mut prompts)?;
+    prepared.warnings.append(&mut prompts.warnings);
     Ok((model, prepared))
 }
 
@@ -38,6 +40,7 @@ pub(crate) fn for_estimate(resolved: &mut Resolved, reporter: &dyn Reporter) -> 
     let (rows, model) = open(resolved, reporter)?;
     let mut data = RunData::of(&resolved.run, &prepare_rows(resolved, &rows, &model, reporter)?);
     data.initial_adapter = initial_adapter::adopt(resolved, &model)?.map(|adapter| adapter.parameters);
+    safety_prompts::add(resolved, &rows, &model, &mut data)?;
     if let Some(replay) = Replay::read(&resolved.run, &model)? {
         data.set_replay(&replay.longest_samples());
     }
@@ -130,7 +133,7 @@ pub(crate) fn start_options(
     let limits = Limits::of(resolved.run.cluster.workers);
     let mut data = RunData::of(&resolved.run, &prepared);
     data.initial_adapter = initial.map(|adapter| adapter.parameters);
-    safety_prompts::add(&resolved.run, &model, &mut data)?;
+    safety_prompts::add(&resolved, &rows, &model, &mut data)?;
     data.warnings.extend(descriptors::make_room(&limits));
     if let Some(replay) = Replay::read(&resolved.run, &model)? {
         data.set_replay(&replay.samples(workers, context)?);
