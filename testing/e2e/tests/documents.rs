@@ -166,7 +166,10 @@ fn every_run_file_resolves() {
             Ok(inside) => root().join(inside),
             Err(_) => path.to_owned(),
         };
-        for file in data.iter().chain(&resolved.run.eval.heldout).chain(&resolved.run.eval.probes) {
+        let runfile::RunFile { eval, safety, .. } = &resolved.run;
+        let others =
+            [&eval.heldout, &eval.probes, &safety.prompts, &safety.benign, &safety.replay, &safety.replay_benign];
+        for file in data.iter().chain(others.into_iter().flatten()) {
             assert!(here(file).is_file(), "{}: {} is not there", path.display(), file.display());
         }
     }
