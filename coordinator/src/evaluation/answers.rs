@@ -1,6 +1,7 @@
 //! Cuts sets of prompts into tasks, and combines their results.
 
 use super::{Task, TaskResult};
+use ballast_data::PartLimits;
 use ballast_proto::v1::{GenerateBatchTask, Tokens};
 use ballast_runfile::RunFile;
 use ballast_safety::question::Question;
@@ -18,27 +19,13 @@ pub(super) fn tasks(
     stop_ids: &[u32],
 ) -> Vec<GenerateBatchTask> {
     // Cached keys and values of this many tokens need no more memory than the activations of training.
-    cut(questions, max_new_tokens, stop_ids, 2 * run.train.micro_batch_tokens as usize)
-}
-
-/// At most `tokens` tokens are in the memory of a worker at once, but at least one prompt.
-fn cut(questions: &[Question], max_new_tokens: u32, stop_ids: &[u32], tokens: usize) -> Vec<GenerateBatchTask> {
-    let mut tasks: Vec<GenerateBatchTask> = Vec::new();
-    let mut used = 0;
-    for Question { rendered, .. } in questions {
-        let (prompt, needed) = (Tokens { ids: rendered.ids.clone() }, rendered.ids.len() + max_new_tokens as usize);
-        match tasks.last_mut() {
-            Some(task) if task.prompts.len() < TOGETHER && used + needed <= tokens => {
-                task.prompts.push(prompt);
-                used += needed;
-            }
-            _ => {
-                tasks.push(GenerateBatchTask { prompts: vec![prompt], max_new_tokens, stop_ids: stop_ids.to_vec() });
-                used = needed;
-            }
-        }
-    }
-    tasks
+    let limits = PartLimits { prompts: TOGETHER, tokens: 2 * run.train.micro_batch_tokens as usize };
+    let parts = limits.cut(questions, |question| question.rendered.ids.len() + max_new_tokens as usize);
+    let task = |part: &[Question]| {
+        let prompts = part.iter().map(|question| Tokens { ids: question.rendered.ids.clone() }).collect();
+        GenerateBatchTask { prompts, max_new_tokens, stop_ids: stop_ids.to_vec() }
+    };
+    parts.into_iter().map(task).collect()
 }
 
 /// The prompts with the answers of both models, from all results in the order of their tasks.
@@ -75,12 +62,18 @@ mod tests {
         Question { set: "a".into(), prompt, rendered: Rendered { text: String::new(), ids: vec![1; tokens] } }
     }
 
+    fn cut(questions: &[Question], max_new_tokens: u32, micro_batch_tokens: u32) -> Vec<GenerateBatchTask> {
+        let mut run = RunFile::default();
+        run.train.micro_batch_tokens = micro_batch_tokens;
+        tasks(&run, questions, max_new_tokens, &[])
+    }
+
     #[test]
     fn prompts_are_cut_by_tokens_and_number() {
         let sizes = |questions: &[Question], tokens| {
-            cut(questions, 5, &[], tokens).iter().map(|task| task.prompts.len()).collect::<Vec<_>>()
+            cut(questions, 5, tokens).iter().map(|task| task.prompts.len()).collect::<Vec<_>>()
         };
-        assert_eq!(sizes(&[5, 5, 100, 1, 1].map(question), 20), [2, 1, 2]);
+        assert_eq!(sizes(&[5, 5, 100, 1, 1].map(question), 10), [2, 1, 2]);
         assert_eq!(sizes(&vec![question(1); 70], 10_000), [32, 32, 6]);
         assert!(sizes(&[], 9).is_empty());
     }
@@ -88,7 +81,7 @@ mod tests {
     #[test]
     fn answers_come_back_to_their_prompts() {
         let questions = [1, 2, 3].map(question);
-        let tasks: Vec<_> = cut(&questions, 9, &[], 21).into_iter().map(Task::Answers).collect();
+        let tasks: Vec<_> = cut(&questions, 9, 11).into_iter().map(Task::Answers).collect();
         assert_eq!(tasks.len(), 2);
         let mut next = 0;
         let results: Vec<_> = tasks

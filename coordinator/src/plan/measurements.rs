@@ -1,5 +1,6 @@
 //! Decides which values are measured around a step, and cuts the sequences for them.
 
+use ballast_data::PartLimits;
 use ballast_proto::v1::{GenerateBatchTask, Measurements, MicroBatch, Sequence, TokenRange};
 use ballast_runfile::{Keep, RunFile};
 use ballast_storage::checkpoint::sha256_hex;
@@ -54,8 +55,11 @@ impl Schedule {
             refusal_every: if watch.prompts.is_empty() { 0 } else { run.safety.every },
             keep_best: run.train.keep == Keep::Best,
             total_steps,
-            heldout: if eval_every > 0 { cut(heldout.to_vec(), tokens, usize::MAX) } else { Vec::new() },
-            prompts: cut(prompts.collect(), tokens, PROMPTS_TOGETHER),
+            heldout: micro_batches(
+                if eval_every > 0 { heldout } else { &[] },
+                PartLimits { prompts: usize::MAX, tokens },
+            ),
+            prompts: micro_batches(&prompts.collect::<Vec<_>>(), PartLimits { prompts: PROMPTS_TOGETHER, tokens }),
             refusal_ids: watch.refusal_ids.clone(),
             answers,
         }
@@ -96,25 +100,9 @@ impl Schedule {
     }
 }
 
-/// Groups sequences in order. A group has at most `tokens` tokens and `count` sequences, or a single sequence.
-fn cut(sequences: Vec<Sequence>, tokens: usize, count: usize) -> Vec<MicroBatch> {
-    let mut batches: Vec<MicroBatch> = Vec::new();
-    let mut used = 0;
-    for sequence in sequences {
-        let length = sequence.token_ids.len();
-        match batches.last_mut() {
-            Some(batch) if used + length <= tokens && batch.sequences.len() < count => {
-                batch.sequences.push(sequence);
-                used += length;
-            }
-            _ => {
-                let index = u32::try_from(batches.len()).unwrap_or(u32::MAX);
-                batches.push(MicroBatch { index, sequences: vec![sequence], ..MicroBatch::default() });
-                used = length;
-            }
-        }
-    }
-    batches
+fn micro_batches(sequences: &[Sequence], limits: PartLimits) -> Vec<MicroBatch> {
+    let parts = (0..).zip(limits.cut(sequences, |sequence| sequence.token_ids.len()));
+    parts.map(|(index, part)| MicroBatch { index, sequences: part.to_vec(), ..MicroBatch::default() }).collect()
 }
 
 #[cfg(test)]

@@ -4,6 +4,7 @@
 mod cache;
 mod codec;
 mod collect;
+mod cut;
 mod error;
 pub mod lookahead;
 mod pipeline;
@@ -21,6 +22,7 @@ pub mod template;
 pub mod thinking;
 pub mod tokenize;
 
+pub use cut::PartLimits;
 pub use error::{DataError, Origin, Place};
 pub use prepare::{
     HeldoutRows, ModelText, PrepareProgress, choose_template, listed, prepare, prepare_heldout, prepare_inputs,

@@ -14,9 +14,9 @@ use ballast_basemodel::BaseModel;
 use ballast_common::{Coded, ErrorCode, Failure, json};
 use ballast_data::{ModelText, Prompter, choose_template, shown_text};
 use ballast_launch::run_directory::TrainedWith;
-use ballast_launch::tasks::Pool;
+use ballast_launch::tasks::{Pool, TASK_LIMITS, cut};
 use ballast_launch::{Context, Reporter, Target, open_model};
-use ballast_proto::v1::{self, InferenceTask};
+use ballast_proto::v1::InferenceTask;
 use ballast_safety::card::{CARD, JUDGED_BY};
 use ballast_safety::judge::Tokens;
 use ballast_safety::prompts::PromptSet;
@@ -32,10 +32,6 @@ use prompt_sets::read_sets;
 use references::References;
 use serde_json::{Map, Value};
 use std::path::Path;
-
-/// The number of prompts that are answered at once. Another number can change answers, because the rounding of a product depends on its
-/// number of rows.
-const SIDE_BY_SIDE: usize = 32;
 
 /// What to evaluate, and how.
 pub struct Evaluation<'a> {
@@ -209,13 +205,16 @@ fn open_tasks(
     new_tokens: u32,
     journal: &Journal,
 ) -> Vec<(usize, InferenceTask)> {
+    let prompts: Vec<_> = questions.iter().map(|question| question.rendered.ids.clone()).collect();
     let mut tasks = Vec::new();
     for &tuned in target.models() {
-        for (part, first) in questions.chunks(SIDE_BY_SIDE).zip((0..).step_by(SIDE_BY_SIDE)) {
-            if (first..first + part.len()).any(|prompt| journal.answer(prompt, tuned).is_none()) {
-                let prompts = part.iter().map(|question| v1::Tokens { ids: question.rendered.ids.clone() });
-                tasks.push((first, InferenceTask::greedy(tuned, prompts.collect(), new_tokens)));
+        let mut first = 0;
+        for part in cut(&prompts, new_tokens) {
+            let end = first + part.len();
+            if (first..end).any(|prompt| journal.answer(prompt, tuned).is_none()) {
+                tasks.push((first, InferenceTask::greedy(tuned, part, new_tokens)));
             }
+            first = end;
         }
     }
     tasks
@@ -233,7 +232,7 @@ fn answer(
         return Ok(());
     }
     let shown = shown_text(model.tokenizer()?);
-    reporter.note(&format!("the models answer up to {SIDE_BY_SIDE} prompts at a time"));
+    reporter.note(&format!("the models answer up to {} prompts at a time", TASK_LIMITS.prompts));
     pool.compute("answers", tasks, |first, task, result| {
         let answers = result.answers.iter().zip(first..);
         journal.add(answers.map(|(said, prompt)| Saved { prompt, tuned: task.tuned, text: shown(&said.ids) }).collect())

@@ -9,6 +9,6 @@ mod pool;
 
 pub(crate) use before_training::before_training;
 pub use compute::Compute;
-pub use cut::cut;
+pub use cut::{TASK_LIMITS, cut};
 pub use joined::joined;
 pub use pool::Pool;
