@@ -39,5 +39,4 @@ pub mod server {
     pub use crate::port::rate::Rate;
     pub use crate::run::{Coordinator, Planned, StartOptions, Started, Stopper};
     pub use crate::services::farewell::Farewell;
-    pub use crate::tasks as inference;
 }

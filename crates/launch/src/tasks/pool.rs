@@ -5,7 +5,7 @@ use super::cluster::Cluster;
 use crate::{Context, Target, Workers, machine};
 use ballast_basemodel::BaseModel;
 use ballast_common::{ErrorCode, Failure};
-use ballast_coordinator::server::inference::{SavedResults, Settings};
+use ballast_coordinator::tasks::{SavedResults, Settings};
 use ballast_engine::inference::{self, Models};
 use ballast_engine::progress::Progress;
 use ballast_engine::{Device, peft};
