@@ -22,10 +22,16 @@ enum Form {
     Encoded(Arc<dyn Encoded>),
 }
 
-/// An encoded matrix. It is decoded every time that a part of it is used.
+/// An encoded matrix. A backend either has each part decoded when it uses it, or takes the blocks as they are.
 pub trait Encoded: Debug + Send + Sync {
     /// Rows and columns.
     fn shape(&self) -> [usize; 2];
+
+    /// The name of its storage format, such as `Q4_K`.
+    fn format(&self) -> String;
+
+    /// A row as it is stored: a whole number of blocks of that format.
+    fn blocks(&self, row: usize) -> &[u8];
 
     /// Decodes the elements of a row from column `from` on, as many as fit into `out`.
     fn decode(&self, row: usize, from: usize, out: &mut [f32]);

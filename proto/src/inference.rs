@@ -4,14 +4,12 @@ use crate::v1::inference_task::Kind;
 use crate::v1::{AnswerTask, InferenceResult, InferenceTask, Sequence, Tokens};
 
 /// The sizes of a model that decide the shape of results.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 pub struct ModelSizes {
-    /// Number of layers.
-    pub layers: usize,
     /// Width of the residual stream.
     pub hidden_size: usize,
-    /// Width of the MLP.
-    pub intermediate_size: usize,
+    /// For each layer, the width of its MLP.
+    pub inner_widths: Vec<usize>,
     /// Number of token ids.
     pub vocab_size: usize,
 }
@@ -59,8 +57,8 @@ impl InferenceTask {
 
     /// Whether a result has the shape that this task gives on a model of these sizes.
     #[must_use]
-    pub fn fits(&self, result: &InferenceResult, sizes: ModelSizes) -> bool {
-        let ModelSizes { layers, hidden_size, intermediate_size, vocab_size } = sizes;
+    pub fn fits(&self, result: &InferenceResult, sizes: &ModelSizes) -> bool {
+        let ModelSizes { hidden_size, ref inner_widths, vocab_size } = *sizes;
         let InferenceResult { answers, values } = result;
         let has_values = |lengths: &[usize]| {
             answers.is_empty() && values.iter().map(|list| list.values.len()).eq(lengths.iter().copied())
@@ -78,11 +76,12 @@ impl InferenceTask {
                 values.is_empty() && answers.len() == task.prompts.len() && answers.iter().all(is_possible)
             }
             Some(Kind::States(task)) => has_values(&vec![task.prompts.len() * hidden_size; task.layers.len()]),
-            Some(Kind::Trace(task)) => has_values(
-                &[intermediate_size, intermediate_size, 1].map(|width| width * task.sequences.len()).repeat(layers),
-            ),
+            Some(Kind::Trace(task)) => {
+                let widths = inner_widths.iter().flat_map(|&width| [width, width, 1]);
+                has_values(&widths.map(|width| width * task.sequences.len()).collect::<Vec<_>>())
+            }
             Some(Kind::Opening(task)) => {
-                has_values(&vec![task.prompts.len(); if task.without_each_layer { layers } else { 1 }])
+                has_values(&vec![task.prompts.len(); if task.without_each_layer { inner_widths.len() } else { 1 }])
             }
             None => false,
         }

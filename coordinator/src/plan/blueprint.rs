@@ -12,7 +12,6 @@ use crate::{
     evaluation::{self, Task},
     membership::StepTotals,
 };
-use ballast_basemodel::Projection;
 use ballast_common::json;
 use ballast_common::{Coded, ErrorCode, Failure};
 use ballast_proto::v1::{self, LargestMicroBatch, Measurements, RunSpec, Schedule};
@@ -62,8 +61,7 @@ impl Blueprint {
         let total_steps = plan.total_steps();
         resolved.check_total_steps(total_steps).map_err(|e| Failure::new(e.code(), e.to_string()))?;
         let targets: Vec<String> = run.lora.target_modules.names().into_iter().map(str::to_owned).collect();
-        let projections: Vec<Projection> = targets.iter().filter_map(|name| Projection::from_name(name)).collect();
-        if projections.is_empty() {
+        if targets.is_empty() {
             return Err(Failure::new(ErrorCode::LoraTargets, "lora.target_modules names no module of the base model"));
         }
         let largest_micro_batch = largest_micro_batch(&plan, &data);
@@ -76,7 +74,7 @@ impl Blueprint {
         let interim = evaluation::InterimEvaluation::new(&data.questions);
         let answers = interim.tasks(&run, &model.stop_ids);
         Ok(Self {
-            shapes: AdapterShapes::new(&model.architecture, run.lora.rank as usize, &projections)
+            shapes: AdapterShapes::new(&model.architecture, run.lora.rank as usize, &targets)
                 .averaged(run.train.ema.is_some()),
             initial_adapter_sha256: data.initial_adapter.as_deref().map(sha256_hex),
             adapter_config: AdapterConfig {

@@ -160,8 +160,9 @@ impl Session<'_> {
     }
 
     async fn accept(&self, open: &Open, result: InferenceResult) -> Result<(), Failure> {
-        let Architecture { layers, hidden_size, intermediate_size, vocab_size, .. } = self.shared.settings.architecture;
-        if !open.task.fits(&result, ModelSizes { layers, hidden_size, intermediate_size, vocab_size }) {
+        let architecture @ &Architecture { hidden_size, vocab_size, .. } = &self.shared.settings.architecture;
+        if !open.task.fits(&result, &ModelSizes { inner_widths: architecture.inner_widths(), hidden_size, vocab_size })
+        {
             return Err(Failure::new(ErrorCode::BadMessage, "its result does not fit its task"));
         }
         // There is no receiver after the end.

@@ -1,13 +1,12 @@
 //! An open base model.
 
-use crate::architecture::{config, gguf as gguf_architecture};
 use crate::gguf::{self, Gguf, Metadata};
 use crate::hash::{self, Content};
 use crate::mapped::MappedFile;
 use crate::tensor::Encoding;
 use crate::transformers_files::{self, TransformersFile};
 use crate::weights::Weights;
-use crate::{Architecture, Error, SpecialTokens, Tensor, chat_template, files, safetensors, stop, tokenizer};
+use crate::{Architecture, Error, SpecialTokens, Tensor, chat_template, config, files, safetensors, stop, tokenizer};
 use ::safetensors::Dtype;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
@@ -65,8 +64,9 @@ impl BaseModel {
         let architecture = config::parse(&config, &config_path)?;
         let tokenizer_config = directory.join("tokenizer_config.json");
         let tokenizer_config = files::read_object(&tokenizer_config, files::CONFIG_LIMIT)?.unwrap_or_default();
+        let prefixes = architecture.family.nesting.as_ref().map_or(&[][..], |nesting| nesting.prefixes);
         let model = Self {
-            weights: safetensors::open(directory)?,
+            weights: safetensors::open(directory)?.renamed(prefixes)?,
             chat_template: chat_template::from_directory(directory, &tokenizer_config)?,
             special_tokens: SpecialTokens::from_config(&tokenizer_config),
             stop_ids: stop::from_directory(directory, &config, &tokenizer_config, architecture.vocab_size)?,
@@ -83,7 +83,7 @@ impl BaseModel {
     pub(crate) fn open_gguf(path: &Path) -> Result<Self, Error> {
         let file = MappedFile::open(path)?;
         let gguf = Gguf::parse(file.bytes(), path)?;
-        let architecture = gguf_architecture::parse(&gguf, file.bytes())?;
+        let architecture = gguf::architecture::parse(&gguf, file.bytes())?;
         let metadata = gguf.metadata.clone();
         let model = Self {
             weights: gguf::weights(file, gguf, &architecture),
@@ -242,6 +242,13 @@ impl BaseModel {
     #[must_use]
     pub fn tensor_names(&self) -> Vec<String> {
         self.weights.tensors.keys().cloned().collect()
+    }
+
+    /// The name that the tensor with this Hugging Face name has in the model's safetensors files. They differ in some
+    /// multimodal models.
+    #[must_use]
+    pub fn stored_name<'a>(&'a self, name: &'a str) -> &'a str {
+        self.weights.stored_name(name)
     }
 
     /// The tokenizer, from `tokenizer.json` or GGUF metadata. It is built only once.

@@ -1,7 +1,7 @@
 //! Selects the files of a model on the hub and downloads them.
 
-use crate::architecture::config;
 use crate::base_model::METADATA_FILES;
+use crate::config;
 use crate::{Error, files, safetensors};
 use ballast_hub::Hub;
 use std::collections::BTreeSet;

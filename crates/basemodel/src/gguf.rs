@@ -4,6 +4,7 @@
 //! the remaining bytes before memory is allocated.
 
 mod adapter;
+pub(crate) mod architecture;
 mod hyperparameters;
 mod metadata;
 mod model;
@@ -15,6 +16,7 @@ mod tests;
 mod writer;
 
 pub use adapter::{AdaptedLayer, write_adapter};
+pub(crate) use hyperparameters::unlike;
 pub(crate) use metadata::{Array, Metadata, Value};
 pub use model::{ChangeRow, GgufModel};
 pub(crate) use original::original;
@@ -242,9 +244,9 @@ pub(crate) fn weights(file: MappedFile, gguf: Gguf, architecture: &Architecture)
     let listing = file.path().to_owned();
     let tensors = gguf.tensors.into_iter().filter_map(|(name, info)| {
         let name = names::hugging_face(&name, architecture)?;
-        let interleaved_head = names::is_interleaved(&name, &architecture.family).then_some(architecture.head_dim);
+        let interleaved_head = names::interleaved_head(&name, architecture);
         let TensorInfo { shape, encoding, range } = info;
         Some((name, StoredTensor { file: 0, range, shape, encoding, interleaved_head }))
     });
-    Weights { tensors: tensors.collect(), files: vec![file], listing }
+    Weights::new(vec![file], tensors.collect(), listing)
 }

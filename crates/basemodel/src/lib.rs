@@ -9,9 +9,11 @@
 mod architecture;
 mod base_model;
 mod chat_template;
+mod config;
 mod contain;
 mod download;
 mod error;
+mod family;
 mod files;
 mod gguf;
 mod hash;
@@ -25,10 +27,14 @@ mod tokenizer;
 mod transformers_files;
 mod weights;
 
-pub use architecture::{Activation, Architecture, Projection, QkNorm, RotaryScaling};
+pub use architecture::{
+    Activation, Architecture, AttentionSpec, BlockKind, BlockSpec, HEAD, Hyperparameters, LINEAR_NAMES, LayerSpec,
+    LinearSpec, MlpSpec, NESTED_ROOT, NormSpec, Norms, QkNorm, ROOT, Rotary, RotaryScaling,
+};
 pub use base_model::{BaseModel, StoredWeights};
 pub use contain::{contain, contains_panic};
 pub use error::Error;
+pub use family::Family;
 pub use gguf::{AdaptedLayer, ChangeRow, GgufModel, write_adapter};
 pub use source::ModelSource;
 pub use special_tokens::SpecialTokens;

@@ -35,7 +35,7 @@ pub(crate) fn open(directory: &Path) -> Result<Weights, Error> {
 fn open_single(path: &Path) -> Result<Weights, Error> {
     let file = MappedFile::open(path)?;
     let tensors = read_header(file.bytes(), path, 0)?;
-    Ok(Weights { files: vec![file], tensors, listing: path.to_owned() })
+    Ok(Weights::new(vec![file], tensors, path.to_owned()))
 }
 
 fn open_shards(directory: &Path, index_path: &Path, index: &BTreeMap<String, String>) -> Result<Weights, Error> {
@@ -54,7 +54,7 @@ fn open_shards(directory: &Path, index_path: &Path, index: &BTreeMap<String, Str
     if let Some((tensor, shard)) = index.iter().find(|(tensor, _)| !tensors.contains_key(*tensor)) {
         return Err(Error::tensor(index_path, tensor, format!("is not in {shard}, where the index has it")));
     }
-    Ok(Weights { files, tensors, listing: index_path.to_owned() })
+    Ok(Weights::new(files, tensors, index_path.to_owned()))
 }
 
 /// Maps tensor names to shard file names, which are checked to be in the model's directory.

@@ -1,5 +1,6 @@
 //! Finds the tokens that end an answer.
 
+use crate::config::TEXT_CONFIG;
 use crate::gguf::Metadata;
 use crate::{Error, SpecialTokens, files};
 use serde_json::{Map, Value};
@@ -18,7 +19,9 @@ pub(crate) fn from_directory(
     let generation_path = directory.join("generation_config.json");
     let generation = files::read_object(&generation_path, files::CONFIG_LIMIT)?.unwrap_or_default();
     for (config, path) in [(config, directory.join("config.json")), (&generation, generation_path)] {
-        for id in listed(config.get("eos_token_id")) {
+        // A multimodal model may name them only in the configuration of its decoder.
+        let own = config.get("eos_token_id").filter(|ids| !ids.is_null());
+        for id in listed(own.or_else(|| config.get(TEXT_CONFIG)?.get("eos_token_id"))) {
             let id = id.filter(|&id| id < vocab_size as u64).and_then(|id| u32::try_from(id).ok());
             ids.insert(id.ok_or_else(|| {
                 Error::malformed(&path, format!("eos_token_id is not a token id below {vocab_size}"))

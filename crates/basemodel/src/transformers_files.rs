@@ -1,21 +1,11 @@
 //! Makes the files with which transformers reads the model of a GGUF file, other than its weights.
 
-use crate::architecture::config;
+use crate::config;
 use crate::gguf::Metadata;
-use crate::{Activation, Architecture, Error, RotaryScaling, SpecialTokens};
+use crate::{Activation, Architecture, Error, Family, Hyperparameters, RotaryScaling, SpecialTokens};
 use serde_json::{Map, Value, json};
 use std::path::Path;
 use tokenizers::Tokenizer;
-
-/// `model_type` and class of each family.
-const CLASSES: [(&str, &str); 6] = [
-    ("llama", "LlamaForCausalLM"),
-    ("mistral", "MistralForCausalLM"),
-    ("qwen2", "Qwen2ForCausalLM"),
-    ("qwen3", "Qwen3ForCausalLM"),
-    ("gemma", "GemmaForCausalLM"),
-    ("olmo2", "Olmo2ForCausalLM"),
-];
 
 /// Name and content of a file.
 pub type TransformersFile = (&'static str, Vec<u8>);
@@ -59,17 +49,27 @@ pub(crate) fn files(
 ///
 /// It is read back, so that no model is written as something else. `file` is named if it would be.
 fn configuration(architecture: &Architecture, file: &Path) -> Result<Map<String, Value>, Error> {
-    // GGUF calls Mistral `llama`, but only Mistral has windows.
-    let windowed = architecture.family == "llama" && architecture.sliding_window.is_some();
-    let family = if windowed { "mistral" } else { architecture.family.as_str() };
-    let class = CLASSES.iter().find(|(known, _)| *known == family).map(|(_, class)| class);
-    let activation = match architecture.activation {
+    // Several families can have one name in GGUF: a `llama` with a window is a Mistral.
+    let mut named_alike =
+        Family::all().filter(|family| family.gguf.architecture == architecture.family.gguf.architecture);
+    let written = Hyperparameters::of(architecture).and_then(|model| {
+        named_alike.find_map(|family| {
+            let model = Hyperparameters { family, ..model };
+            Some(keys(&model)).filter(|config| config::parse(config, file).is_ok_and(|read| read == model.describe()))
+        })
+    });
+    let what = "this variant of the model in transformers' format";
+    written.ok_or_else(|| Error::unsupported(file.display().to_string(), what))
+}
+
+fn keys(model: &Hyperparameters) -> Map<String, Value> {
+    let activation = match model.activation {
         Activation::Silu => "silu",
         Activation::GeluTanh => "gelu_pytorch_tanh",
     };
     // Through the shortest decimal form: 1e-5 stays 1e-5.
-    let epsilon: Option<f64> = architecture.norm_epsilon.to_string().parse().ok();
-    let scaling = match architecture.rope_scaling {
+    let epsilon: Option<f64> = model.norm_epsilon.to_string().parse().ok();
+    let scaling = match model.rotary.scaling {
         RotaryScaling::Default => Value::Null,
         RotaryScaling::Linear { factor } => json!({"type": "linear", "rope_type": "linear", "factor": factor}),
         RotaryScaling::Llama3 { factor, low_freq_factor, high_freq_factor, original_max_positions } => json!({
@@ -81,34 +81,26 @@ fn configuration(architecture: &Architecture, file: &Path) -> Result<Map<String,
         }),
     };
     let config = json!({
-        "architectures": [class],
-        "model_type": family,
-        "vocab_size": architecture.vocab_size,
-        "hidden_size": architecture.hidden_size,
-        "intermediate_size": architecture.intermediate_size,
-        "num_hidden_layers": architecture.layers,
-        "num_attention_heads": architecture.heads,
-        "num_key_value_heads": architecture.kv_heads,
-        "head_dim": architecture.head_dim,
+        "architectures": [model.family.class],
+        "model_type": model.family.name,
+        "vocab_size": model.vocab_size,
+        "hidden_size": model.hidden_size,
+        "intermediate_size": model.intermediate_size,
+        "num_hidden_layers": model.layers,
+        "num_attention_heads": model.heads,
+        "num_key_value_heads": model.kv_heads,
+        "head_dim": model.head_dim,
         "hidden_act": activation,
-        "max_position_embeddings": architecture.max_positions,
+        "max_position_embeddings": model.max_positions,
         "rms_norm_eps": epsilon,
-        "rope_theta": architecture.rope_theta,
+        "rope_theta": model.rotary.theta,
         "rope_scaling": scaling,
-        "sliding_window": architecture.sliding_window,
-        "attention_bias": architecture.qkv_bias,
-        "mlp_bias": architecture.mlp_bias,
-        "tie_word_embeddings": architecture.tied_embeddings,
+        "sliding_window": model.sliding_window,
+        "attention_bias": model.qkv_bias,
+        "mlp_bias": model.mlp_bias,
+        "tie_word_embeddings": model.tied_embeddings,
     });
-    let config = config.as_object().cloned().unwrap_or_default();
-    let expected = Architecture { family: family.to_owned(), ..architecture.clone() };
-    if config::parse(&config, file)? != expected {
-        return Err(Error::unsupported(
-            file.display().to_string(),
-            "this variant of the model in transformers' format",
-        ));
-    }
-    Ok(config)
+    config.as_object().cloned().unwrap_or_default()
 }
 
 #[cfg(test)]
@@ -125,20 +117,23 @@ mod tests {
             let file = variant.unwrap().path().join("model/config.json");
             let original: Map<String, Value> = serde_json::from_slice(&fs::read(&file).unwrap()).unwrap();
             let architecture = config::parse(&original, &file).unwrap();
-            let written = configuration(&architecture, &file).unwrap();
-            assert_eq!(written["architectures"], original["architectures"], "{}", file.display());
-            families.insert(architecture.family);
+            // Only models of GGUF files are written.
+            if architecture.family.gguf.lacks.is_some() {
+                let written = configuration(&architecture, &file).unwrap();
+                assert_eq!(written["architectures"], original["architectures"], "{}", file.display());
+            }
+            families.insert(architecture.family.name);
         }
-        assert_eq!(families.len(), CLASSES.len(), "{families:?}");
+        assert_eq!(families, Family::names().collect(), "every family needs a fixture");
     }
 
     #[test]
     fn what_transformers_has_no_name_for_is_refused() {
         // Its llama has biases in all attention layers or in none.
-        let odd = Architecture { qkv_bias: true, ..Architecture::tiny() };
+        let odd = Hyperparameters { qkv_bias: true, ..Hyperparameters::tiny() }.describe();
         let refused = configuration(&odd, Path::new("m.gguf")).unwrap_err().to_string();
         assert_eq!(refused, "m.gguf: this variant of the model in transformers' format is not supported");
-        let windowed = Architecture { sliding_window: Some(32), ..Architecture::tiny() };
+        let windowed = Hyperparameters { sliding_window: Some(32), ..Hyperparameters::tiny() }.describe();
         assert_eq!(configuration(&windowed, Path::new("m.gguf")).unwrap()["model_type"], "mistral");
     }
 }

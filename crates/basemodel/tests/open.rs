@@ -3,7 +3,7 @@
 
 mod support;
 
-use ballast_basemodel::{Activation, BaseModel, Error, ModelSource, RotaryScaling, SpecialTokens};
+use ballast_basemodel::{Activation, BaseModel, Error, Hyperparameters, ModelSource, RotaryScaling, SpecialTokens};
 use half::{bf16, f16};
 use safetensors::tensor::Dtype;
 use serde_json::{Value, json};
@@ -183,7 +183,7 @@ fn chat_templates_and_stop_ids_of_a_directory() {
 }
 
 /// The tiny configuration with some fields replaced (`null` removes).
-fn architecture_of(changes: &Value) -> Result<ballast_basemodel::Architecture, Error> {
+fn architecture_of(changes: &Value) -> Result<Hyperparameters, Error> {
     let directory = tempdir().unwrap();
     write_directory(directory.path());
     let mut config = config();
@@ -191,7 +191,7 @@ fn architecture_of(changes: &Value) -> Result<ballast_basemodel::Architecture, E
         config[key] = value.clone();
     }
     std::fs::write(directory.path().join("config.json"), config.to_string()).unwrap();
-    Ok(open(directory.path())?.architecture().clone())
+    Ok(Hyperparameters::of(open(directory.path())?.architecture()).unwrap())
 }
 
 #[test]
@@ -211,11 +211,17 @@ fn both_layouts_of_rotary_parameters() {
     for (changes, theta, scaling) in [
         (json!({}), 10_000.0, RotaryScaling::Default),
         (json!({"rope_theta": null}), 10_000.0, RotaryScaling::Default),
-        (json!({"rope_theta": 5e5, "rope_scaling": with(json!({"rope_type": "llama3"}))}), 5e5, scaled.clone()),
+        (json!({"rope_theta": 5e5, "rope_scaling": with(json!({"rope_type": "llama3"}))}), 5e5, scaled),
         (
             json!({"rope_theta": null, "rope_parameters": with(json!({"rope_type": "llama3", "rope_theta": 5e5}))}),
             5e5,
             scaled,
+        ),
+        // With both objects, transformers drops `rope_parameters`.
+        (
+            json!({"rope_theta": null, "rope_scaling": {"type": "linear", "factor": 2}, "rope_parameters": {"rope_theta": 1e5}}),
+            10_000.0,
+            RotaryScaling::Linear { factor: 2.0 },
         ),
         (json!({"rope_scaling": {"type": "linear", "factor": 2}}), 10_000.0, RotaryScaling::Linear { factor: 2.0 }),
         (
@@ -225,7 +231,7 @@ fn both_layouts_of_rotary_parameters() {
         ),
     ] {
         let architecture = architecture_of(&changes).unwrap();
-        assert_eq!((architecture.rope_theta, architecture.rope_scaling), (theta, scaling), "{changes}");
+        assert_eq!((architecture.rotary.theta, architecture.rotary.scaling), (theta, scaling), "{changes}");
     }
 }
 

@@ -1,7 +1,7 @@
 //! Models of every family are written as GGUF and read back.
 #![allow(clippy::unwrap_used)]
 
-use ballast_basemodel::{Architecture, BaseModel, GgufModel, GgufType, ModelSource};
+use ballast_basemodel::{Architecture, BaseModel, Family, GgufModel, GgufType, ModelSource};
 use std::fs;
 use std::path::Path;
 
@@ -62,7 +62,7 @@ fn models_come_back_within_the_rounding_of_their_type() {
             let (path, bytes) = (directory.path().join(format!("{kind:?}.gguf")), written(&model, kind, 0.5));
             fs::write(&path, &bytes).unwrap();
             let back = open(&path);
-            let family = model.architecture().family.replace("mistral", "llama");
+            let family = Family::named(&model.architecture().family.name.replace("mistral", "llama")).unwrap();
             assert_eq!(back.architecture(), &Architecture { family, ..model.architecture().clone() });
             assert_eq!((back.stop_ids(), back.chat_template()), (model.stop_ids(), Some("a template")));
             for tensor in model.tensor_names() {

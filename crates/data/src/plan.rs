@@ -3,7 +3,7 @@
 //! Everything is a pure function of its arguments and independent of the number of workers. The micro-batch is the unit
 //! of arithmetic; only [`assign`] distributes micro-batches to ranks.
 
-use ballast_basemodel::{Architecture, Projection};
+use ballast_basemodel::Architecture;
 use rand_chacha::ChaCha8Rng;
 use rand_core::{RngCore, SeedableRng};
 use std::cmp::Reverse;
@@ -37,19 +37,15 @@ pub struct CostModel {
 }
 
 impl CostModel {
-    /// Relative costs for a decoder. Per token, every weight of the layers takes one multiply-add. Per pair of tokens,
+    /// Relative costs for the average layer of a decoder. Per token, every weight of the layers takes one multiply-add. Per pair of tokens,
     /// each head takes `head_dim` multiply-adds for the score and `head_dim` for the value, and the causal mask removes
     /// half of the pairs.
     #[must_use]
     pub fn of(architecture: &Architecture) -> Self {
-        let linear: usize = Projection::ALL
-            .into_iter()
-            .map(|p| {
-                let (out, input) = architecture.projection_shape(p);
-                out * input
-            })
-            .sum();
-        Self { per_token: linear as u64, per_pair: (architecture.heads * architecture.head_dim) as u64 }
+        let linear: usize = architecture.linears().iter().map(|linear| linear.shape[0] * linear.shape[1]).sum();
+        let attention: usize = architecture.attentions().map(|block| block.heads * block.head_dim).sum();
+        let [per_token, per_pair] = [linear, attention].map(|all| (all / architecture.layers.len()) as u64);
+        Self { per_token, per_pair }
     }
 
     /// Cost of a sample of `tokens` tokens.

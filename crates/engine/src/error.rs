@@ -88,6 +88,11 @@ pub enum WorkerError {
 }
 
 impl WorkerError {
+    /// The error for a task that violates the protocol.
+    pub fn task(detail: impl Into<String>) -> Self {
+        Self::Shard { what: "evaluation task".into(), detail: detail.into() }
+    }
+
     /// Whether this worker alone is unable to take part, and starting it again without changes would not help: its machine or its options
     /// do not fit the run.
     #[must_use]

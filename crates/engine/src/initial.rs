@@ -3,7 +3,7 @@
 use crate::WorkerError;
 use crate::lora::LoraLayout;
 use crate::peft::{self, CONFIG, Config};
-use ballast_basemodel::{Architecture, Projection};
+use ballast_basemodel::{Architecture, LINEAR_NAMES};
 use ballast_common::Failure;
 use ballast_kernels::Backend;
 use ballast_proto::INITIAL_ADAPTER;
@@ -40,7 +40,7 @@ impl InitialAdapter {
             rank: config.r,
             alpha: config.lora_alpha,
             rslora: config.use_rslora,
-            target_modules: Projection::ALL.iter().map(|module| module.name().to_owned()).filter(is_adapted).collect(),
+            target_modules: LINEAR_NAMES.into_iter().map(str::to_owned).filter(is_adapted).collect(),
             parameters: parameters.into_iter().flat_map(f32::to_le_bytes).collect(),
         })
     }

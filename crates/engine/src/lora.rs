@@ -4,7 +4,7 @@
 //! them.
 
 use crate::WorkerError;
-use ballast_basemodel::{Architecture, Projection};
+use ballast_basemodel::{Architecture, LINEAR_NAMES, LinearSpec};
 use ballast_kernels::{Backend, Bucket, Dropout, LoraPath, Philox, Segment};
 use ballast_proto::v1;
 use std::ops::Range;
@@ -23,6 +23,8 @@ pub struct LoraTensor {
 /// The tensors of one layer. They are contiguous, and are summed and reduced together.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct LayerTensors {
+    /// The decoder's layer.
+    pub(crate) layer: usize,
     /// Their indices.
     pub(crate) tensors: Range<usize>,
     /// Their elements in the flat vector.
@@ -50,48 +52,23 @@ pub struct LoraLayout {
     scaling: f32,
     dropout: f32,
     tensors: Vec<LoraTensor>,
-    /// By module number; `None` for a linear layer without an adapter.
+    /// By [`LinearSpec::number`]; `None` for a linear layer without an adapter.
     modules: Vec<Option<LoraModule>>,
+    /// Only layers that have tensors.
     layers: Vec<LayerTensors>,
+    targets: Vec<String>,
     parameters: usize,
-}
-
-/// How far down in a layer the gradient must flow: to the lowest place that has an adapter.
-///
-/// Variants are in forward order, so `gradient_depth < place` means that something below `place` needs the gradient.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum GradientDepth {
-    /// Through the whole layer, to adapters of earlier layers.
-    Through,
-    /// To the outputs of the query, key and value projections.
-    QueryKeyValue,
-    /// To the output of the attention block.
-    Output,
-    /// To the outputs of the gate and up projections.
-    GateUp,
-    /// To the output of the down projection.
-    Down,
-}
-
-impl From<Projection> for GradientDepth {
-    fn from(projection: Projection) -> Self {
-        match projection {
-            Projection::Q | Projection::K | Projection::V => Self::QueryKeyValue,
-            Projection::O => Self::Output,
-            Projection::Gate | Projection::Up => Self::GateUp,
-            Projection::Down => Self::Down,
-        }
-    }
 }
 
 impl LoraLayout {
     /// The adapter that a run asks for, on this architecture.
     ///
     /// # Errors
-    /// [`WorkerError::LoraTargets`] for a target that is no projection; [`WorkerError::RunSpec`] for a rank of 0, no targets, or
+    /// [`WorkerError::LoraTargets`] for a target that names no linear layer; [`WorkerError::RunSpec`] for a rank of 0, no targets, or
     /// a scaling or dropout that is out of range.
     pub fn new(architecture: &Architecture, lora: &v1::Lora) -> Result<Self, WorkerError> {
-        let targets = targets(&lora.target_modules)?;
+        let linears = architecture.linears();
+        let adapted = targets(&linears, &lora.target_modules)?;
         if lora.rank == 0 {
             return Err(WorkerError::RunSpec("lora.rank must be at least 1".into()));
         }
@@ -106,30 +83,28 @@ impl LoraLayout {
             scaling: lora.scaling as f32,
             dropout: lora.dropout as f32,
             tensors: Vec::new(),
-            modules: Vec::new(),
+            modules: vec![None; linears.len()],
             layers: Vec::new(),
+            targets: lora.target_modules.clone(),
             parameters: 0,
         };
-        for layer in 0..architecture.layers {
+        for of_layer in adapted.chunk_by(|one, next| one.layer == next.layer) {
             let (tensors, elements) = (layout.tensors.len(), layout.parameters);
-            for projection in Projection::ALL {
-                let shape = targets.contains(&projection).then(|| architecture.projection_shape(projection));
-                let module = shape.map(|(out, inp)| LoraModule {
-                    a: layout.push(layer, projection, "lora_A", [layout.rank, inp]),
-                    b: layout.push(layer, projection, "lora_B", [out, layout.rank]),
-                });
-                layout.modules.push(module);
+            for linear in of_layer {
+                let [out, inp] = linear.shape;
+                let a = layout.push(linear, "lora_A", [layout.rank, inp]);
+                let b = layout.push(linear, "lora_B", [out, layout.rank]);
+                layout.modules[linear.number] = Some(LoraModule { a, b });
             }
             let (tensors, elements) = (tensors..layout.tensors.len(), elements..layout.parameters);
-            layout.layers.push(LayerTensors { tensors, elements });
+            layout.layers.push(LayerTensors { layer: of_layer[0].layer, tensors, elements });
         }
         Ok(layout)
     }
 
-    fn push(&mut self, layer: usize, projection: Projection, which: &str, shape: [usize; 2]) -> Range<usize> {
+    fn push(&mut self, linear: &LinearSpec, which: &str, shape: [usize; 2]) -> Range<usize> {
         let range = self.parameters..self.parameters + shape[0] * shape[1];
-        let (block, module) = (projection.block(), projection.name());
-        let name = format!("base_model.model.model.layers.{layer}.{block}.{module}.{which}.weight");
+        let name = format!("base_model.model.{}.{which}.weight", linear.path);
         self.tensors.push(LoraTensor { name, shape, range: range.clone() });
         self.parameters = range.end;
         range
@@ -146,7 +121,7 @@ impl LoraLayout {
         &self.tensors
     }
 
-    /// The tensors of each layer, in the order of the flat vector.
+    /// The tensors of each adapted layer, in the order of the flat vector.
     pub(crate) fn layers(&self) -> &[LayerTensors] {
         &self.layers
     }
@@ -165,13 +140,12 @@ impl LoraLayout {
     /// The message from which [`LoraLayout::new`] makes this layout again.
     #[must_use]
     pub fn to_wire(&self) -> v1::Lora {
-        let targets = Projection::ALL.into_iter().zip(&self.modules).filter(|(_, module)| module.is_some());
         v1::Lora {
             rank: self.rank as u32,
             alpha: f64::from(self.scaling) * self.rank as f64,
             scaling: self.scaling.into(),
             dropout: self.dropout.into(),
-            target_modules: targets.map(|(projection, _)| projection.name().to_owned()).collect(),
+            target_modules: self.targets.clone(),
         }
     }
 
@@ -202,32 +176,28 @@ impl LoraLayout {
         parameters
     }
 
-    /// How far down `layer` a gradient must flow; `None` when no adapter lies in it or in the layers before it.
-    pub(crate) fn gradient_depth(&self, layer: usize) -> Option<GradientDepth> {
-        let first = self.modules.iter().position(Option::is_some)?;
-        let (first_layer, first_projection) = (first / Projection::ALL.len(), first % Projection::ALL.len());
-        match layer.cmp(&first_layer) {
-            std::cmp::Ordering::Less => None,
-            std::cmp::Ordering::Equal => Some(Projection::ALL[first_projection].into()),
-            std::cmp::Ordering::Greater => Some(GradientDepth::Through),
-        }
+    /// Whether the linear layer with this number has an adapter.
+    pub(crate) fn adapts(&self, number: usize) -> bool {
+        self.modules.get(number).is_some_and(Option::is_some)
+    }
+
+    /// The number of the first linear layer that has an adapter. No gradient flows below it.
+    pub(crate) fn lowest(&self) -> usize {
+        self.modules.iter().position(Option::is_some).unwrap_or(self.modules.len())
     }
 }
 
 /// Makes these random words different from all others with the same seed.
 const INITIALIZATION: u32 = 0x4c6f_5241;
 
-fn targets(names: &[String]) -> Result<Vec<Projection>, WorkerError> {
+fn targets<'a>(linears: &'a [LinearSpec], names: &[String]) -> Result<Vec<&'a LinearSpec>, WorkerError> {
     if names.is_empty() {
         return Err(WorkerError::RunSpec("lora.target_modules is empty".into()));
     }
-    let parse = |name: &String| {
-        Projection::from_name(name).ok_or_else(|| WorkerError::LoraTargets {
-            module: name.clone(),
-            allowed: Projection::ALL.map(Projection::name).join(", "),
-        })
-    };
-    names.iter().map(parse).collect()
+    if let Some(unknown) = names.iter().find(|name| !linears.iter().any(|linear| linear.name == *name)) {
+        return Err(WorkerError::LoraTargets { module: unknown.clone(), allowed: LINEAR_NAMES.join(", ") });
+    }
+    Ok(linears.iter().filter(|linear| names.iter().any(|name| name == linear.name)).collect())
 }
 
 /// Key of the dropout masks of one step.
@@ -249,15 +219,17 @@ pub struct Adapter<'a, B: Backend> {
     pub dropout: Option<DropoutKey>,
 }
 
+impl<B: Backend> Clone for Adapter<'_, B> {
+    fn clone(&self) -> Self {
+        *self
+    }
+}
+
+impl<B: Backend> Copy for Adapter<'_, B> {}
+
 impl<'a, B: Backend> Adapter<'a, B> {
-    /// The low-rank path of a projection, if it has one.
-    pub(crate) fn path(
-        &self,
-        layer: usize,
-        projection: Projection,
-        packing: &'a B::Packing,
-    ) -> Option<LoraPath<'a, B>> {
-        let number = layer * Projection::ALL.len() + projection as usize;
+    /// The low-rank path of the linear layer with this number, if it has one.
+    pub(crate) fn path(&self, number: usize, packing: &'a B::Packing) -> Option<LoraPath<'a, B>> {
         let module = self.layout.modules.get(number)?.as_ref()?;
         let dropout = self.dropout.filter(|_| self.layout.dropout > 0.0).map(|key| Dropout {
             probability: self.layout.dropout,
@@ -280,16 +252,21 @@ impl<'a, B: Backend> Adapter<'a, B> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use ballast_basemodel::Hyperparameters;
 
-    fn architecture() -> Architecture {
-        Architecture {
+    fn small() -> Hyperparameters {
+        Hyperparameters {
             hidden_size: 8,
             intermediate_size: 12,
             heads: 2,
             kv_heads: 1,
             head_dim: 4,
-            ..Architecture::tiny()
+            ..Hyperparameters::tiny()
         }
+    }
+
+    fn architecture() -> Architecture {
+        small().describe()
     }
 
     fn lora(targets: &[&str]) -> v1::Lora {
@@ -325,7 +302,7 @@ mod tests {
 
     #[test]
     fn a_is_uniform_within_its_bound_and_b_is_zero() {
-        let wide = Architecture { hidden_size: 4096, ..architecture() };
+        let wide = Hyperparameters { hidden_size: 4096, ..small() }.describe();
         let layout = LoraLayout::new(&wide, &lora(&["q_proj"])).unwrap();
         let parameters = layout.initial_parameters(7);
         let a = &parameters[layout.tensors()[0].range.clone()];
@@ -353,13 +330,8 @@ mod tests {
 
     #[test]
     fn gradients_reach_no_lower_than_the_lowest_adapter() {
-        let gradient_depth = |target| {
-            let layout = LoraLayout::new(&architecture(), &lora(&[target])).unwrap();
-            (layout.gradient_depth(0), layout.gradient_depth(1))
-        };
-        assert_eq!(gradient_depth("q_proj"), (Some(GradientDepth::QueryKeyValue), Some(GradientDepth::Through)));
-        assert_eq!(gradient_depth("o_proj"), (Some(GradientDepth::Output), Some(GradientDepth::Through)));
-        assert_eq!(gradient_depth("down_proj"), (Some(GradientDepth::Down), Some(GradientDepth::Through)));
+        let lowest = |target| LoraLayout::new(&architecture(), &lora(&[target])).unwrap().lowest();
+        assert_eq!(["q_proj", "o_proj", "down_proj"].map(lowest), [0, 3, 6]);
     }
 
     #[test]

@@ -89,7 +89,8 @@ pub(crate) fn estimate_run<F: Footprint>(
     let largest = run.largest_micro_batch.as_ref();
     let largest = largest.ok_or_else(|| WorkerError::RunSpec("largest_micro_batch is missing".into()))?;
     // The same condition as in `Trainer::check`.
-    let shares_prefixes = footprint.prefix_gradients(0).is_some() && !layout.drops();
+    let shares_prefixes =
+        footprint.prefix_gradients(0).is_some() && crate::model::shares_prefixes(architecture) && !layout.drops();
     let keep = if run.activation_checkpointing { Keep::Inputs } else { Keep::Everything };
     let other_memory = footprint.other_memory(run.workers > 1 && run.collective() != Collective::Tcp);
     let size = MicroBatchSize::new(largest, shares_prefixes, keep);

@@ -1,5 +1,6 @@
 //! Checks and packs the sequences of a micro-batch.
 
+use crate::model::{self, Decoder};
 use ballast_basemodel::Architecture;
 use ballast_kernels::{Backend, PackedLayout};
 use ballast_proto::common_prefix;
@@ -35,9 +36,10 @@ pub(crate) enum Prefix {
 }
 
 impl Prefix {
-    /// Shared if the backend can do that.
-    pub(crate) fn on(backend: &impl Backend) -> Self {
-        if backend.shares_prefixes() { Self::Shared } else { Self::Repeated }
+    /// Shared if the decoder's backend and all its blocks can do that.
+    pub(crate) fn on(decoder: &Decoder<impl Backend>) -> Self {
+        let shares = decoder.backend().shares_prefixes() && model::shares_prefixes(decoder.architecture());
+        if shares { Self::Shared } else { Self::Repeated }
     }
 
     /// Number of tokens that are stored only once, of sequences with these lengths whose first `common` tokens are the same.

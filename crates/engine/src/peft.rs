@@ -176,12 +176,13 @@ pub(crate) fn values(name: &str, view: &TensorView<'_>) -> Result<Vec<f32>, Stri
 #[cfg(test)]
 mod tests {
     use super::*;
+    use ballast_basemodel::Hyperparameters;
     use serde_json::json;
 
     const Q: &str = "base_model.model.model.layers.0.self_attn.q_proj";
 
     fn architecture() -> Architecture {
-        Architecture { layers: 1, ..Architecture::tiny() }
+        Hyperparameters { layers: 1, ..Hyperparameters::tiny() }.describe()
     }
 
     /// An adapter of rank 1 on the first layer's query projection, changed by `config`.
@@ -191,7 +192,7 @@ mod tests {
             json!({"r": 1, "lora_alpha": 8, "target_modules": ["q_proj"], "bias": "none", "rank_pattern": {}});
         whole.as_object_mut().unwrap().extend(config.as_object().unwrap().clone());
         fs::write(directory.path().join(CONFIG), whole.to_string()).unwrap();
-        let (out, inp) = architecture().projection_shape(ballast_basemodel::Projection::Q);
+        let [out, inp] = architecture().linears()[0].shape;
         let (a, b) = (bytes.repeat(inp), bytes.repeat(out));
         let tensors = [
             (format!("{Q}.lora_A.weight"), TensorView::new(dtype, vec![1, inp], &a).unwrap()),

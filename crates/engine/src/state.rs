@@ -160,14 +160,14 @@ impl<B: Backend> TrainingState<B> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use ballast_basemodel::Architecture;
+    use ballast_basemodel::Hyperparameters;
     use ballast_kernels::cpu::CpuBackend;
     use ballast_proto::v1::Lora;
     use std::time::Instant;
 
     /// A layout whose state has two files with this number of megabytes in all.
     fn layout(megabytes: usize) -> LoraLayout {
-        let architecture = Architecture { layers: 24, hidden_size: 1024, ..Architecture::tiny() };
+        let architecture = Hyperparameters { layers: 24, hidden_size: 1024, ..Hyperparameters::tiny() }.describe();
         let of_rank = |rank: u32| {
             let lora = Lora { rank, alpha: 1.0, scaling: 1.0, dropout: 0.0, target_modules: vec!["q_proj".into()] };
             LoraLayout::new(&architecture, &lora).unwrap()

@@ -8,7 +8,6 @@ use crate::collective::{DeviceCollective, Reductions};
 use crate::exact::{self, StepCheck};
 use crate::initial::Reference;
 use crate::lora::{Adapter, DropoutKey, LoraLayout};
-use crate::measure::measure;
 use crate::micro_batch::{ForwardBackward, Work};
 use crate::model::{Decoder, Keep};
 use crate::nonfinite::{self, InjectedNan};
@@ -19,6 +18,7 @@ use crate::progress::Progress;
 use crate::schedule::Schedule;
 use crate::state::TrainingState;
 use crate::sums::{StepSums, Totals};
+use crate::tasks::Model;
 use crate::timing::Clock;
 use ballast_common::fault;
 use ballast_kernels::Backend;
@@ -128,8 +128,10 @@ impl<B: Backend> Trainer<B> {
     ) -> Result<StepOutcome, WorkerError> {
         let micro_batches = self.check(shard)?;
         let wanted = shard.measurements.as_ref();
-        let before =
-            wanted.filter(|wanted| wanted.before).map(|wanted| measure(self, wanted, collective)).transpose()?;
+        let before = wanted
+            .filter(|wanted| wanted.before)
+            .map(|wanted| self.model().measure(wanted, self.applied_step(), collective))
+            .transpose()?;
         let mut clock = Clock::default();
         let mut exponents = self.state.exponents.clone();
         let (progress, mut recomputed) = (self.progress.clone(), 0);
@@ -166,7 +168,10 @@ impl<B: Backend> Trainer<B> {
             self.skip(shard, &not_finite)?;
         }
         let state_sha256 = self.state.sha256(&self.backend)?;
-        let after = wanted.filter(|wanted| wanted.after).map(|wanted| measure(self, wanted, collective)).transpose()?;
+        let after = wanted
+            .filter(|wanted| wanted.after)
+            .map(|wanted| self.model().measure(wanted, self.applied_step(), collective))
+            .transpose()?;
         let of_stream = |stream: &Stream| Some(StreamLoss { stream: (*stream).into(), loss: totals.mean(*stream)? });
         Ok(StepOutcome {
             loss: totals.mean(Stream::Task).unwrap_or(0.0),
@@ -206,7 +211,7 @@ impl<B: Backend> Trainer<B> {
             return refuse(format!("micro-batch {} of {}", batch.index, shard.step_micro_batches));
         }
         // With dropout, a common prefix cannot be shared: every sequence has its own mask.
-        let prefix = if self.layout.drops() { Prefix::Repeated } else { Prefix::on(&*self.backend) };
+        let prefix = if self.layout.drops() { Prefix::Repeated } else { Prefix::on(&self.decoder) };
         let pack = |batch: &MicroBatch| Packed::new(&batch.sequences, self.decoder.architecture(), prefix);
         shard.micro_batches.iter().map(pack).collect::<Result<_, _>>().or_else(refuse)
     }
@@ -365,6 +370,12 @@ impl<B: Backend> Trainer<B> {
     #[must_use]
     pub fn adapter(&self) -> Adapter<'_, B> {
         Adapter { layout: &self.layout, parameters: &self.state.parameters, dropout: None }
+    }
+
+    /// The tuned model as it is now, for tasks.
+    #[must_use]
+    pub fn model(&self) -> Model<'_, B> {
+        Model { decoder: &self.decoder, adapter: Some(self.adapter()), progress: &self.progress }
     }
 
     /// The counter that this trainer ticks.

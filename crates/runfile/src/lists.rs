@@ -1,6 +1,6 @@
 //! Values that can be one item or a list.
 
-use ballast_basemodel::Projection;
+use ballast_basemodel::LINEAR_NAMES;
 use serde::{Deserialize, Serialize};
 use std::path::PathBuf;
 
@@ -29,7 +29,7 @@ impl TargetModules {
     pub const ALL_LINEAR: &'static str = "all-linear";
 
     /// All names of modules that can have an adapter, in the order of a decoder layer.
-    pub const KNOWN: &'static [&'static str] = &Projection::NAMES;
+    pub const KNOWN: &'static [&'static str] = &LINEAR_NAMES;
 
     /// The selected module names in the order of a decoder layer.
     #[must_use]

@@ -18,6 +18,14 @@ impl Encoded for Plain {
         [self.values.len() / self.cols, self.cols]
     }
 
+    fn format(&self) -> String {
+        "F32".into()
+    }
+
+    fn blocks(&self, row: usize) -> &[u8] {
+        bytemuck::cast_slice(&self.values[row * self.cols..][..self.cols])
+    }
+
     fn decode(&self, row: usize, from: usize, out: &mut [f32]) {
         out.copy_from_slice(&self.values[row * self.cols + from..][..out.len()]);
     }

@@ -2,7 +2,6 @@
 
 use super::internal;
 use ballast_common::{Coded, ErrorCode, Failure, fault};
-use ballast_engine::evaluate::malformed;
 use ballast_engine::inference;
 use ballast_engine::progress::Progress;
 use ballast_engine::{LocalOverrides, WorkerError};
@@ -73,14 +72,14 @@ fn work(
     let mut parameters = Vec::new();
     while (parameters.len() as u64) < count {
         let Some(Order::Parameters(part)) = orders.next() else {
-            return Err(malformed("its adapter is incomplete".into()));
+            return Err(WorkerError::task("its adapter is incomplete"));
         };
         parameters.extend(part.values);
     }
     let models = inference::load_for_run(settings, parameters, overrides)?;
     report(Report::Ready(models.numerics()?));
     for (order, number) in orders.zip(1..) {
-        let Order::Task(task) = order else { return Err(malformed("another message came in its place".into())) };
+        let Order::Task(task) = order else { return Err(WorkerError::task("another message came in its place")) };
         fault::point("task", number);
         report(Report::Result(models.compute(&task, progress)?));
         tracing::info!(number, "task computed");

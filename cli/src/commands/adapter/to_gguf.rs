@@ -36,7 +36,7 @@ fn merged(
     screen: &Screen,
 ) -> anyhow::Result<()> {
     let gguf = GgufModel::new(model, kind, template_of_run(&target.data, model)?.as_deref()).map_err(coded)?;
-    if let Some(window) = model.architecture().sliding_window {
+    if let Some(window) = model.architecture().attentions().find_map(|attention| attention.window) {
         screen.note(&format!("warning: llama.cpp ignores the sliding window: answers differ after {window} tokens"));
     }
     let add_adapter = |name: &str, row, values: &mut [f32]| {

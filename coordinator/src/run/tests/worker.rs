@@ -1,6 +1,5 @@
 //! A worker that computes nothing: its state after step `n` is a function of `n`.
 
-use ballast_basemodel::Projection;
 use ballast_common::Failure;
 use ballast_proto::{
     security::{Channel, ClientSecurity, Connector},
@@ -28,7 +27,7 @@ pub(crate) fn state(step: u64) -> Bytes {
 
 /// Both files of the state after a step.
 pub(crate) fn files(step: u64) -> [(String, Vec<u8>); 2] {
-    let shapes = checkpoint::AdapterShapes::new(&checkpoint::fixtures::architecture(), 2, &[Projection::Q]);
+    let shapes = checkpoint::AdapterShapes::new(&checkpoint::fixtures::architecture(), 2, &["q_proj"]);
     let value = step as f32;
     [
         (ADAPTER_MODEL.to_owned(), checkpoint::fixtures::adapter(&shapes, value)),

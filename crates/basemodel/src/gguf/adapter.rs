@@ -27,7 +27,7 @@ pub struct AdaptedLayer<'a> {
 pub fn write_adapter(architecture: &Architecture, alpha: f32, layers: &[AdaptedLayer<'_>]) -> Result<Vec<u8>, String> {
     let (mut tensors, mut data) = (Vec::new(), Vec::new());
     for &AdaptedLayer { module, rank, a, b } in layers {
-        let name = names::llama_cpp(module).ok_or_else(|| module.to_owned())?;
+        let name = names::llama_cpp(module, architecture).ok_or_else(|| module.to_owned())?;
         let (inputs, outputs) = (a.len() / rank.max(1), b.len() / rank.max(1));
         // What adds to the rows of a weight must have their order. The rows of A belong to no head.
         let order = names::row_order(&format!("{module}.weight"), outputs, architecture);
@@ -39,7 +39,7 @@ pub fn write_adapter(architecture: &Architecture, alpha: f32, layers: &[AdaptedL
     }
     let metadata = [
         ("general.type".into(), Value::String("adapter".into())),
-        ("general.architecture".into(), Value::String(names::general_architecture(architecture).into())),
+        ("general.architecture".into(), Value::String(architecture.family.gguf.architecture.into())),
         ("adapter.type".into(), Value::String("lora".into())),
         ("adapter.lora.alpha".into(), Value::F32(alpha)),
     ];
@@ -50,6 +50,7 @@ pub fn write_adapter(architecture: &Architecture, alpha: f32, layers: &[AdaptedL
 mod tests {
     use super::*;
     use crate::gguf::Gguf;
+    use crate::{Family, Hyperparameters};
     use std::path::Path;
 
     const Q: &str = "model.layers.0.self_attn.q_proj";
@@ -59,7 +60,9 @@ mod tests {
 
     /// Architecture and tensors that are read back from an adapter of rank 1 with eight rows in B, numbered from 0.
     fn read_back(family: &str, module: &str) -> (String, Vec<Stored>) {
-        let architecture = Architecture { family: family.into(), head_dim: 4, ..Architecture::tiny() };
+        let architecture =
+            Hyperparameters { family: Family::named(family).unwrap(), head_dim: 4, ..Hyperparameters::tiny() }
+                .describe();
         let b: Vec<f32> = (0..8_u8).map(f32::from).collect();
         let layer = AdaptedLayer { module, rank: 1, a: &[0.5, -0.5, 2.0], b: &b };
         let bytes = write_adapter(&architecture, 1.0, &[layer]).unwrap();

@@ -3,7 +3,7 @@
 use super::writer::{self, Listed};
 use super::{Value, hyperparameters, names};
 use crate::tensor::{GgufType, Tensor};
-use crate::{BaseModel, Error};
+use crate::{BaseModel, Error, Hyperparameters};
 use rayon::prelude::*;
 
 /// Changes a row of a matrix before it is rounded. It gets the Hugging Face name of the tensor and the number of the row there.
@@ -13,6 +13,7 @@ pub type ChangeRow<'a> = &'a (dyn Fn(&str, usize, &mut [f32]) + Sync);
 #[derive(Debug)]
 pub struct GgufModel<'a> {
     model: &'a BaseModel,
+    hyperparameters: Hyperparameters,
     metadata: Vec<(String, Value)>,
     /// With their Hugging Face names.
     tensors: Vec<(String, Listed)>,
@@ -26,13 +27,21 @@ impl<'a> GgufModel<'a> {
     pub fn new(model: &'a BaseModel, kind: GgufType, chat_template: Option<&str>) -> Result<Self, Error> {
         let architecture = model.architecture();
         let unsupported = |what: &str| {
-            let what = format!("writing {} with {what} as GGUF", architecture.family);
+            let what = format!("writing {} with {what} as GGUF", architecture.family.name);
             Error::unsupported(model.path().display().to_string(), what)
         };
-        if let Some(what) = hyperparameters::unsupported(architecture) {
+        let (Some(lacks), Some(hyperparameters)) = (architecture.family.gguf.lacks, Hyperparameters::of(architecture))
+        else {
+            let what = format!(
+                "writing a whole {} model as GGUF (llama.cpp converts the result of `ballast adapter into-base`)",
+                architecture.family.name
+            );
+            return Err(Error::unsupported(model.path().display().to_string(), what));
+        };
+        if let Some(what) = lacks(&hyperparameters) {
             return Err(unsupported(what));
         }
-        let mut metadata = hyperparameters::fields(architecture);
+        let mut metadata = hyperparameters::fields(&hyperparameters);
         metadata.extend(model.tokenizer_fields()?);
         if let Some(template) = chat_template.or(model.chat_template()) {
             metadata.insert("tokenizer.chat_template".into(), Value::String(template.into()));
@@ -55,13 +64,18 @@ impl<'a> GgufModel<'a> {
             };
             Ok((source, Listed { name, shape, kind }))
         });
-        Ok(Self { model, metadata: metadata.into_iter().collect(), tensors: tensors.collect::<Result<_, Error>>()? })
+        Ok(Self {
+            model,
+            hyperparameters,
+            metadata: metadata.into_iter().collect(),
+            tensors: tensors.collect::<Result<_, Error>>()?,
+        })
     }
 
     /// The bytes before the first weight.
     #[must_use]
     pub fn beginning(&self) -> Vec<u8> {
-        let divisors = hyperparameters::rotary_divisors(self.model.architecture());
+        let divisors = hyperparameters::rotary_divisors(&self.hyperparameters);
         let rotary = divisors.iter().map(|divisors| Listed {
             name: "rope_freqs.weight".into(),
             shape: vec![divisors.len()],
@@ -83,7 +97,7 @@ impl<'a> GgufModel<'a> {
         let [rows, columns] = tensor.shape();
         let mut values = vec![0.0; rows * columns];
         values.chunks_mut(columns).enumerate().for_each(|(row, out)| tensor.decode(row, 0, out));
-        if self.model.architecture().norm_unit_offset && name.ends_with("norm.weight") {
+        if self.hyperparameters.norm_unit_offset && name.ends_with("norm.weight") {
             values.iter_mut().for_each(|value| *value += 1.0);
         }
         let order = names::row_order(name, values.len(), self.model.architecture());

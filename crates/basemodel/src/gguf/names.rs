@@ -1,14 +1,10 @@
 //! Converts tensor names between llama.cpp and Hugging Face.
 
-use crate::Architecture;
 use crate::tensor::interleaved_row;
+use crate::{Architecture, BlockKind, HEAD};
 
-/// `(llama.cpp, Hugging Face)` names outside of the layers.
-const GLOBAL: [(&str, &str); 3] =
-    [("token_embd", "model.embed_tokens"), ("output_norm", "model.norm"), ("output", "lm_head")];
-
-/// `(llama.cpp, Hugging Face)` names in a layer, except for the norms of attention and MLP.
-const LAYER: [(&str, &str); 9] = [
+/// `(llama.cpp, Hugging Face)` names of the modules of blocks.
+const IN_BLOCKS: [(&str, &str); 9] = [
     ("attn_q", "self_attn.q_proj"),
     ("attn_k", "self_attn.k_proj"),
     ("attn_v", "self_attn.v_proj"),
@@ -20,78 +16,90 @@ const LAYER: [(&str, &str); 9] = [
     ("ffn_down", "mlp.down_proj"),
 ];
 
-/// Norms before attention and MLP.
-const INPUT_NORMS: [(&str, &str); 2] = [("attn_norm", "input_layernorm"), ("ffn_norm", "post_attention_layernorm")];
-/// Norms after attention and MLP.
-const OUTPUT_NORMS: [(&str, &str); 2] =
-    [("post_attention_norm", "post_attention_layernorm"), ("post_ffw_norm", "post_feedforward_layernorm")];
+/// `(llama.cpp, Hugging Face)` names outside of the layers.
+fn outside(architecture: &Architecture) -> [(&'static str, String); 3] {
+    let final_norm = format!("{}.{}", architecture.root(), architecture.final_norm.module);
+    [("token_embd", architecture.embedding_path()), ("output_norm", final_norm), ("output", HEAD.to_owned())]
+}
+
+/// `(llama.cpp, Hugging Face)` names in a layer. llama.cpp names a norm by its place, Hugging Face by the family.
+fn in_layer(architecture: &Architecture, layer: usize) -> Option<impl Iterator<Item = (&'static str, &'static str)>> {
+    let norms = architecture.layers.get(layer)?.blocks.iter().flat_map(|block| {
+        let names = match block.kind {
+            BlockKind::Attention(_) => ["attn_norm", "post_attention_norm"],
+            BlockKind::Mlp(_) => ["ffn_norm", "post_ffw_norm"],
+        };
+        names.into_iter().zip([block.norm_before, block.norm_after])
+    });
+    Some(norms.filter_map(|(name, norm)| Some((name, norm?.module))).chain(IN_BLOCKS))
+}
+
+/// Splits `3.rest` into the layer and the rest.
+fn split_layer(name: &str) -> Option<(usize, &str)> {
+    let (layer, part) = name.split_once('.')?;
+    Some((layer.parse().ok().filter(|number: &usize| number.to_string() == layer)?, part))
+}
+
+/// The layer of a Hugging Face name, and the rest of the name.
+fn place<'a>(name: &'a str, architecture: &Architecture) -> Option<(usize, &'a str)> {
+    split_layer(name.strip_prefix(architecture.root())?.strip_prefix(".layers.")?)
+}
 
 /// The Hugging Face name of a tensor; `None` if it has none (`rope_freqs.weight`).
 pub(super) fn hugging_face(name: &str, architecture: &Architecture) -> Option<String> {
-    let (module, kind) = name.rsplit_once('.')?;
-    if !matches!(kind, "weight" | "bias") {
-        return None;
-    }
-    if let Some((_, theirs)) = GLOBAL.iter().find(|(ours, _)| *ours == module) {
+    let (module, kind) = name.rsplit_once('.').filter(|(_, kind)| matches!(*kind, "weight" | "bias"))?;
+    if let Some((_, theirs)) = outside(architecture).iter().find(|(ours, _)| *ours == module) {
         return Some(format!("{theirs}.{kind}"));
     }
-    let (layer, part) = module.strip_prefix("blk.")?.split_once('.')?;
-    let layer: u32 = layer.parse().ok().filter(|n: &u32| n.to_string() == layer)?;
-    let norms = if architecture.output_norms { OUTPUT_NORMS } else { INPUT_NORMS };
-    let (_, theirs) = LAYER.iter().chain(&norms).find(|(ours, _)| *ours == part)?;
-    Some(format!("model.layers.{layer}.{theirs}.{kind}"))
+    let (layer, part) = split_layer(module.strip_prefix("blk.")?)?;
+    let (_, theirs) = in_layer(architecture, layer)?.find(|(ours, _)| *ours == part)?;
+    Some(format!("{}.{theirs}.{kind}", architecture.layer_path(layer)))
 }
 
-/// The llama.cpp name of a linear layer, such as `blk.0.attn_q`; `None` if it has none.
-pub(super) fn llama_cpp(module: &str) -> Option<String> {
-    let (layer, part) = module.strip_prefix("model.layers.")?.split_once('.')?;
-    let (ours, _) = LAYER.iter().find(|(_, theirs)| *theirs == part)?;
+/// The llama.cpp name of a module of a layer, such as `blk.0.attn_q`; `None` if it has none.
+pub(super) fn llama_cpp(module: &str, architecture: &Architecture) -> Option<String> {
+    let (layer, part) = place(module, architecture)?;
+    let (ours, _) = in_layer(architecture, layer)?.find(|(_, theirs)| *theirs == part)?;
     Some(format!("blk.{layer}.{ours}"))
 }
 
 /// The llama.cpp name of a tensor; `None` if it has none.
 pub(super) fn llama_cpp_tensor(name: &str, architecture: &Architecture) -> Option<String> {
     let (module, kind) = name.rsplit_once('.')?;
-    if let Some((ours, _)) = GLOBAL.iter().find(|(_, theirs)| *theirs == module) {
-        return Some(format!("{ours}.{kind}"));
-    }
-    let (layer, part) = module.strip_prefix("model.layers.")?.split_once('.')?;
-    let norms = if architecture.output_norms { OUTPUT_NORMS } else { INPUT_NORMS };
-    let (ours, _) = LAYER.iter().chain(&norms).find(|(_, theirs)| *theirs == part)?;
-    Some(format!("blk.{layer}.{ours}.{kind}"))
-}
-
-/// The llama.cpp name of a model family.
-pub(super) fn general_architecture(architecture: &Architecture) -> &str {
-    match architecture.family.as_str() {
-        "mistral" => "llama",
-        family => family,
-    }
+    let ours = match outside(architecture).iter().find(|(_, theirs)| theirs == module) {
+        Some((ours, _)) => (*ours).to_owned(),
+        None => llama_cpp(module, architecture)?,
+    };
+    Some(format!("{ours}.{kind}"))
 }
 
 /// For each row of a tensor in a GGUF file, its number in Hugging Face's tensor.
 pub(super) fn row_order(hugging_face_name: &str, rows: usize, architecture: &Architecture) -> Vec<usize> {
     let mut order: Vec<usize> = (0..rows).collect();
-    if is_interleaved(hugging_face_name, general_architecture(architecture)) {
-        order.sort_by_key(|&row| interleaved_row(row, architecture.head_dim));
+    if let Some(head_dim) = interleaved_head(hugging_face_name, architecture) {
+        order.sort_by_key(|&row| interleaved_row(row, head_dim));
     }
     order
 }
 
-/// Whether llama.cpp's converter interleaves the rotary halves of this tensor's heads. It does so only for `llama`, the
-/// `general.architecture` of Mistral, too.
-pub(super) fn is_interleaved(hugging_face_name: &str, general_architecture: &str) -> bool {
-    general_architecture == "llama"
-        && (hugging_face_name.contains(".q_proj.") || hugging_face_name.contains(".k_proj."))
+/// The number of channels per head, if llama.cpp's converter interleaves the rotary halves of this tensor's heads.
+pub(super) fn interleaved_head(hugging_face_name: &str, architecture: &Architecture) -> Option<usize> {
+    let (layer, part) = place(hugging_face_name, architecture).filter(|_| architecture.family.gguf.interleaved)?;
+    let is_rotated = part.contains(".q_proj.") || part.contains(".k_proj.");
+    architecture.layers.get(layer)?.blocks.iter().find_map(|block| match &block.kind {
+        BlockKind::Attention(attention) if is_rotated => Some(attention.head_dim),
+        _ => None,
+    })
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::{Family, Hyperparameters};
 
     #[test]
     fn names_are_translated() {
-        let llama = Architecture::tiny();
+        let llama = Hyperparameters { layers: 30, ..Hyperparameters::tiny() }.describe();
         for (ours, theirs) in [
             ("token_embd.weight", Some("model.embed_tokens.weight")),
             ("output_norm.weight", Some("model.norm.weight")),
@@ -110,10 +118,11 @@ mod tests {
         ] {
             assert_eq!(hugging_face(ours, &llama).as_deref(), theirs, "{ours}");
         }
-        assert_eq!(llama_cpp("model.layers.12.mlp.gate_proj").as_deref(), Some("blk.12.ffn_gate"));
-        assert_eq!(llama_cpp("lm_head"), None);
-        assert!(is_interleaved("model.layers.0.self_attn.q_proj.weight", "llama"));
-        assert!(!is_interleaved("model.layers.0.self_attn.v_proj.weight", "llama"));
-        assert!(!is_interleaved("model.layers.0.self_attn.q_proj.weight", "qwen2"));
+        assert_eq!(llama_cpp("model.layers.12.mlp.gate_proj", &llama).as_deref(), Some("blk.12.ffn_gate"));
+        assert_eq!(llama_cpp("lm_head", &llama), None);
+        assert_eq!(interleaved_head("model.layers.0.self_attn.q_proj.weight", &llama), Some(8));
+        assert_eq!(interleaved_head("model.layers.0.self_attn.v_proj.weight", &llama), None);
+        let qwen2 = Architecture { family: Family::named("qwen2").unwrap(), ..llama };
+        assert_eq!(interleaved_head("model.layers.0.self_attn.q_proj.weight", &qwen2), None);
     }
 }

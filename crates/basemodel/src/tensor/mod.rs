@@ -73,9 +73,24 @@ impl Tensor {
     /// When the range exceeds the tensor.
     pub fn decode(&self, row: usize, from: usize, out: &mut [f32]) {
         assert!(row < self.rows && from + out.len() <= self.columns, "row {row}, {} from {from}", out.len());
+        encoding::decode(&self.encoding, self.blocks(row), from, out);
+    }
+
+    /// The name of the storage format in GGUF, such as `Q4_K`.
+    #[must_use]
+    pub fn format(&self) -> String {
+        format!("{:?}", self.encoding).to_uppercase()
+    }
+
+    /// A row as it is stored: a whole number of blocks of [`Self::format`].
+    ///
+    /// # Panics
+    /// When there is no such row.
+    #[must_use]
+    pub fn blocks(&self, row: usize) -> &[u8] {
         let row = self.interleaved_head.map_or(row, |head_dim| interleaved_row(row, head_dim));
         let row_bytes = self.bytes.len() / self.rows;
-        encoding::decode(&self.encoding, &self.bytes[row * row_bytes..][..row_bytes], from, out);
+        &self.bytes[row * row_bytes..][..row_bytes]
     }
 
     /// Index and value of the first element that is NaN or infinite. Reads the whole tensor.

@@ -14,7 +14,7 @@ pub use merged_model::{Merged, SHARD_BYTES, write_merged};
 pub use read::{Saved, read};
 pub use safe_lora::{Judged, Replace, project};
 
-use ballast_basemodel::Projection;
+use ballast_basemodel::LINEAR_NAMES;
 use ballast_common::{ErrorCode, Failure};
 pub use safetensors::Dtype;
 use safetensors::tensor::{TensorView, serialize};
@@ -88,7 +88,7 @@ impl Delta {
         let last = |layer: &String| layer.rsplit('.').next().unwrap_or_default().to_owned();
         let names: BTreeSet<String> = self.layers.keys().map(last).collect();
         let mut names: Vec<String> = names.into_iter().collect();
-        names.sort_by_key(|name| Projection::from_name(name).map_or(usize::MAX, |projection| projection as usize));
+        names.sort_by_key(|name| LINEAR_NAMES.iter().position(|known| known == name).unwrap_or(usize::MAX));
         names
     }
 
@@ -116,9 +116,9 @@ impl Delta {
 
 /// The layer of the decoder and the projection that a name such as `model.layers.0.self_attn.q_proj` stands for.
 #[must_use]
-pub fn place(name: &str) -> Option<(usize, Projection)> {
+pub fn place(name: &str) -> Option<(usize, &str)> {
     let mut parts = name.strip_prefix("model.layers.")?.split('.');
-    Some((parts.next()?.parse().ok()?, Projection::from_name(parts.next_back()?)?))
+    Some((parts.next()?.parse().ok()?, parts.next_back()?))
 }
 
 /// The metadata without which transformers refuses a safetensors file.

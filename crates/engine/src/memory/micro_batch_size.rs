@@ -47,7 +47,8 @@ impl MicroBatchSize {
     /// Bytes that the backward pass of attention takes for the gradients of a shared prefix. The estimate counts them for the whole backward pass, and as
     /// if all tokens were in the prefix: they are few.
     pub(super) fn prefix_gradients(self, footprint: &impl Footprint, architecture: &Architecture) -> usize {
-        let keys_and_values = 2 * architecture.kv_heads * architecture.head_dim;
+        let keys_and_values =
+            architecture.attentions().map(|block| 2 * block.kv_heads * block.head_dim).max().unwrap_or(0);
         let shares_prefix = self.computed.max(1) < self.tokens;
         shares_prefix.then(|| footprint.prefix_gradients(self.tokens * keys_and_values)).flatten().unwrap_or(0)
     }

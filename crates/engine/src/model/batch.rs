@@ -12,7 +12,7 @@ pub struct Batch<B: Backend> {
 /// Rows of a batch whose hidden states are wanted.
 pub struct Rows<B: Backend> {
     /// Indices of the rows.
-    pub(super) indices: B::Indices,
+    indices: B::Indices,
     /// Set of these rows.
     pub(super) wanted: RowSet<B>,
 }
@@ -22,7 +22,7 @@ pub(super) struct RowSet<B: Backend> {
     pub(super) count: usize,
     pub(super) packing: B::Packing,
     /// 0, 1, 2, ...: gathering these rows copies a matrix.
-    pub(super) every: B::Indices,
+    every: B::Indices,
 }
 
 impl<B: Backend> Batch<B> {
@@ -48,6 +48,26 @@ impl<B: Backend> Rows<B> {
     pub fn new(backend: &B, rows: &[u32], layout: &PackedLayout) -> Result<Self, WorkerError> {
         Ok(Self { indices: backend.upload_indices(rows)?, wanted: RowSet::new(backend, &layout.some_rows(rows))? })
     }
+
+    /// These rows of `x`, which has `width` columns.
+    pub(super) fn gather(&self, backend: &B, x: &B::Activations, width: usize) -> Result<B::Activations, WorkerError> {
+        let mut wanted = backend.activations(self.wanted.count, width)?;
+        backend.gather_rows(x, &self.indices, &mut wanted)?;
+        Ok(wanted)
+    }
+
+    /// The gradient of [`Rows::gather`] from `all` rows.
+    pub(super) fn scatter(
+        &self,
+        backend: &B,
+        d_wanted: &B::Activations,
+        all: &RowSet<B>,
+        width: usize,
+    ) -> Result<B::Activations, WorkerError> {
+        let mut d_x = backend.activations(all.count, width)?;
+        backend.scatter_rows(d_wanted, &self.indices, &mut d_x)?;
+        Ok(d_x)
+    }
 }
 
 impl<B: Backend> RowSet<B> {
@@ -55,5 +75,12 @@ impl<B: Backend> RowSet<B> {
         let every: Vec<u32> = (0..layout.tokens() as u32).collect();
         let (packing, every) = (backend.upload_packing(layout)?, backend.upload_indices(&every)?);
         Ok(Self { count: layout.tokens(), packing, every })
+    }
+
+    /// A copy of `x`, which has these rows and `width` columns.
+    pub(super) fn copy(&self, backend: &B, x: &B::Activations, width: usize) -> Result<B::Activations, WorkerError> {
+        let mut copy = backend.activations(self.count, width)?;
+        backend.gather_rows(x, &self.every, &mut copy)?;
+        Ok(copy)
     }
 }

@@ -1,15 +1,16 @@
-//! Forward passes that continue a sequence, with cached keys and values.
+//! Forward passes that continue a sequence, with what blocks have cached of it.
 
-use super::forward::{Filling, Keys};
+use super::context::{Past, Prompt};
+use super::layer::LayerCache;
 use super::{Batch, Decoder, Pass, Rows};
 use crate::WorkerError;
 use crate::lora::Adapter;
 use crate::progress::Progress;
 use ballast_kernels::{Backend, PackedLayout};
 
-/// Keys and values of all layers of one sequence.
+/// What all layers remember of one sequence.
 pub struct DecodeCache<B: Backend> {
-    layers: Vec<B::KvCache>,
+    pub(super) layers: Vec<LayerCache<B>>,
     tokens: u32,
 }
 
@@ -19,32 +20,8 @@ impl<B: Backend> Decoder<B> {
     /// # Errors
     /// When the device is out of memory.
     pub fn cache(&self, capacity: usize) -> Result<DecodeCache<B>, WorkerError> {
-        let layers = (0..self.layers.len()).map(|_| self.backend.kv_cache(capacity, &self.attention));
+        let layers = self.layers.iter().map(|layer| layer.cache(&self.backend, capacity));
         Ok(DecodeCache { layers: layers.collect::<Result<_, _>>()?, tokens: 0 })
-    }
-
-    /// Appends `ids` to the sequence and returns the logits after the last of them: `[vocab]`.
-    ///
-    /// # Errors
-    /// When the device fails.
-    pub fn continue_sequence(
-        &self,
-        ids: &[u32],
-        cache: &mut DecodeCache<B>,
-        adapter: Option<&Adapter<'_, B>>,
-        progress: &Progress,
-    ) -> Result<Vec<f32>, WorkerError> {
-        let layout = PackedLayout::continuing(cache.tokens, ids.len() as u32);
-        let batch = Batch::new(&*self.backend, ids, &layout)?;
-        let pass = Pass { batch: &batch, adapter, progress };
-        let last = Rows::new(&*self.backend, &[ids.len().saturating_sub(1) as u32], &layout)?;
-        let mut residual = self.embed(&pass)?;
-        for (layer, keys) in cache.layers.iter_mut().enumerate() {
-            residual = self.layer_forward(layer, residual, &pass, Keys::Cached(keys), self.wanted(layer, &last))?.0;
-        }
-        cache.tokens += ids.len() as u32;
-        let (hidden, _) = self.finish(residual, &last)?;
-        self.logits(&hidden, 1)
     }
 
     /// Begins several sequences in empty caches. The prompts are computed together, and their first `shared` tokens only once: these are the
@@ -68,25 +45,15 @@ impl<B: Backend> Decoder<B> {
             let first = ids.len() as u32;
             ids.extend_from_slice(&prompt[shared..]);
             let rows: Vec<u32> = (0..shared as u32).chain(first..ids.len() as u32).collect();
-            places.push(self.backend.upload_indices(&rows)?);
+            places.push(Prompt { tokens: prompt.len(), rows: self.backend.upload_indices(&rows)? });
             ends.push(ids.len() as u32 - 1);
         }
         let batch = Batch::new(&*self.backend, &ids, &layout)?;
         let pass = Pass { batch: &batch, adapter, progress };
         let last = Rows::new(&*self.backend, &ends, &layout)?;
-        let mut residual = self.embed(&pass)?;
-        for layer in 0..self.layers.len() {
-            let sequences = caches.iter_mut().zip(&places).zip(prompts);
-            let sequences = sequences.map(|((cache, rows), ids)| Filling {
-                tokens: ids.len(),
-                rows,
-                cache: &mut cache.layers[layer],
-            });
-            let keys = Keys::Filling(sequences.collect());
-            residual = self.layer_forward(layer, residual, &pass, keys, self.wanted(layer, &last))?.0;
-        }
+        let past = Past::Empty(caches.iter_mut().map(|cache| &mut **cache).collect(), &places);
+        let (hidden, _) = self.run_all(&pass, &last, past, &mut ())?;
         caches.iter_mut().zip(&lengths).for_each(|(cache, length)| cache.tokens += length);
-        let (hidden, _) = self.finish(residual, &last)?;
         self.logits(&hidden, prompts.len())
     }
 
@@ -107,13 +74,9 @@ impl<B: Backend> Decoder<B> {
         let pass = Pass { batch: &batch, adapter, progress };
         let every: Vec<u32> = (0..ids.len() as u32).collect();
         let last = Rows::new(&*self.backend, &every, &layout)?;
-        let mut residual = self.embed(&pass)?;
-        for layer in 0..self.layers.len() {
-            let keys = Keys::CachedEach(caches.iter_mut().map(|cache| &mut cache.layers[layer]).collect());
-            residual = self.layer_forward(layer, residual, &pass, keys, self.wanted(layer, &last))?.0;
-        }
+        let past = Past::Cached(caches.iter_mut().map(|cache| &mut **cache).collect());
+        let (hidden, _) = self.run_all(&pass, &last, past, &mut ())?;
         caches.iter_mut().for_each(|cache| cache.tokens += 1);
-        let (hidden, _) = self.finish(residual, &last)?;
         self.logits(&hidden, ids.len())
     }
 

@@ -1,10 +1,10 @@
 //! Loads the base model's weights onto a device.
 
-use super::norms::OutputNorm;
-use super::{Decoder, FrozenProjection, Layer, rotary};
+use super::{Decoder, Layer, Linear, Norm, block, linear, rotary};
 use crate::WorkerError;
-use ballast_basemodel::{Activation, Architecture, BaseModel, Elements, Projection, Tensor};
-use ballast_kernels::{AttentionShape, Backend, Encoded, FrozenWeight, GatedActivation, NormKind, Storage};
+use ballast_basemodel::{Architecture, BaseModel, HEAD, LinearSpec, NormSpec, Rotary};
+use ballast_kernels::{Backend, FrozenWeight};
+use std::collections::HashMap;
 use std::sync::Arc;
 
 /// Returns the tensor with this name and shape, row-major.
@@ -25,7 +25,7 @@ impl<B: Backend> Decoder<B> {
     /// As [`Decoder::load`].
     pub fn load_for_sequences_of(tokens: usize, backend: &Arc<B>, model: &BaseModel) -> Result<Self, WorkerError> {
         let architecture = model.architecture().for_sequences_of(tokens);
-        Self::from_weights(backend, &architecture, &|name, shape| Ok(weight(model.tensor(name, shape)?)))
+        Self::from_weights(backend, &architecture, &|name, shape| Ok(linear::frozen(model.tensor(name, shape)?)))
     }
 
     /// A decoder with this architecture, and weights from a function that gets their Hugging Face names.
@@ -37,94 +37,73 @@ impl<B: Backend> Decoder<B> {
         architecture: &Architecture,
         weights: &Weights<'_>,
     ) -> Result<Self, WorkerError> {
-        let a = architecture;
-        let table = weights("model.embed_tokens.weight", &[a.vocab_size, a.hidden_size])?;
-        let embedding = backend.pack_embedding(table, a.vocab_size, a.hidden_size)?;
-        let head = if a.tied_embeddings {
-            backend.tied_head(&embedding)?
+        let shape @ [vocabulary, hidden] = [architecture.vocab_size, architecture.hidden_size];
+        let table = weights(&format!("{}.weight", architecture.embedding_path()), &shape)?;
+        let embedding = backend.pack_embedding(table, vocabulary, hidden)?;
+        let head = if architecture.tied_embeddings {
+            Linear::tied(&**backend, &embedding, shape)?
         } else {
-            let weight = weights("lm_head.weight", &[a.vocab_size, a.hidden_size])?;
-            backend.pack_linear(weight, a.vocab_size, a.hidden_size, None)?
+            Linear::place(&**backend, weights(&format!("{HEAD}.weight"), &shape)?, shape, None, None)?
         };
-        let layers = (0..a.layers).map(|layer| load_layer(&**backend, a, layer, weights)).collect::<Result<_, _>>()?;
-        let final_norm = backend.upload_reals(&weights("model.norm.weight", &[a.hidden_size])?.to_f32())?;
-        let (cos, sin) = rotary::tables(a);
+        let linears = architecture.linears().into_iter().map(|linear| (linear.path.clone(), linear)).collect();
+        let mut loader =
+            Loader { backend: &**backend, architecture, weights, linears, linears_loaded: 0, rotary: Vec::new() };
+        let last_mixing = architecture.layers.iter().enumerate().rev().find_map(|(number, layer)| {
+            Some((number, layer.blocks.iter().rposition(|block| block::mixes_rows(&block.kind))?))
+        });
+        let layers = (0..architecture.layers.len()).map(|layer| Layer::load(&mut loader, layer, last_mixing));
+        let layers = layers.collect::<Result<_, _>>()?;
+        let final_norm = loader.norm(architecture.root(), &architecture.final_norm, hidden)?;
         Ok(Self {
-            attention: AttentionShape {
-                heads: a.heads,
-                kv_heads: a.kv_heads,
-                head_dim: a.head_dim,
-                scale: (1.0 / (a.head_dim as f64).sqrt()) as f32,
-                window: a.sliding_window,
-            },
-            norm_kind: if a.norm_unit_offset { NormKind::UnitOffset } else { NormKind::Plain },
-            activation: match a.activation {
-                Activation::Silu => GatedActivation::Silu,
-                Activation::GeluTanh => GatedActivation::GeluTanh,
-            },
+            backend: Arc::clone(backend),
+            architecture: architecture.clone(),
             embedding,
             layers,
             final_norm,
             head,
-            rotary: backend.upload_rotary(&cos, &sin, a.head_dim / 2)?,
-            architecture: a.clone(),
-            backend: Arc::clone(backend),
         })
     }
 }
 
-/// The tensor as a frozen weight, read in place if possible.
-fn weight(tensor: Tensor) -> FrozenWeight {
-    let elements = match tensor.elements() {
-        // Files are little-endian, like the supported processors.
-        _ if cfg!(target_endian = "big") => None,
-        Some(Elements::F32(bytes)) => FrozenWeight::new(bytes, Storage::F32),
-        Some(Elements::Bf16(bytes)) => FrozenWeight::new(bytes, Storage::Bf16),
-        None => None,
-    };
-    elements.unwrap_or_else(|| FrozenWeight::encoded(Arc::new(InFile(tensor))))
+/// Gives layers and blocks their weights. They ask for them below their own path.
+pub(super) struct Loader<'a, B: Backend> {
+    backend: &'a B,
+    pub(super) architecture: &'a Architecture,
+    weights: &'a Weights<'a>,
+    /// By path.
+    linears: HashMap<String, LinearSpec>,
+    /// Blocks are loaded in order, so this is the number of the next block's first linear layer.
+    pub(super) linears_loaded: usize,
+    /// Tables by their frequencies and head size.
+    rotary: Vec<(Rotary, usize, Arc<B::Rotary>)>,
 }
 
-/// An encoded tensor of the model's files, which is decoded whenever it is used.
-#[derive(Debug)]
-struct InFile(Tensor);
-
-impl Encoded for InFile {
-    fn shape(&self) -> [usize; 2] {
-        self.0.shape()
+impl<B: Backend> Loader<'_, B> {
+    /// The linear layer `name` of the module at `path`.
+    pub(super) fn linear(&mut self, path: &str, name: &str) -> Result<Linear<B>, WorkerError> {
+        let path = format!("{path}.{name}");
+        let unlisted = || WorkerError::Internal(format!("the architecture lists no linear layer {path}"));
+        let &LinearSpec { shape, bias, number, .. } = self.linears.get(&path).ok_or_else(unlisted)?;
+        self.linears_loaded += 1;
+        let bias = bias.then(|| (self.weights)(&format!("{path}.bias"), &shape[..1])).transpose()?;
+        let weight = (self.weights)(&format!("{path}.weight"), &shape)?;
+        Linear::place(self.backend, weight, shape, bias.as_ref().map(FrozenWeight::to_f32).as_deref(), Some(number))
     }
 
-    fn decode(&self, row: usize, from: usize, out: &mut [f32]) {
-        self.0.decode(row, from, out);
+    /// A norm of the module at `path`, for matrices with `width` columns.
+    pub(super) fn norm(&self, path: &str, spec: &NormSpec, width: usize) -> Result<Norm<B>, WorkerError> {
+        let weight = (self.weights)(&format!("{path}.{}.weight", spec.module), &[spec.channels])?;
+        Ok(Norm::new(spec, self.backend.upload_reals(&weight.to_f32())?, width))
     }
-}
 
-fn load_layer<B: Backend>(
-    backend: &B,
-    a: &Architecture,
-    layer: usize,
-    weights: &Weights<'_>,
-) -> Result<Layer<B>, WorkerError> {
-    let vector = |name: &str, len: usize| -> Result<B::Reals, WorkerError> {
-        Ok(backend.upload_reals(&weights(&format!("model.layers.{layer}.{name}.weight"), &[len])?.to_f32())?)
-    };
-    let projection = |projection: Projection| -> Result<FrozenProjection<B>, WorkerError> {
-        let (out, inp) = a.projection_shape(projection);
-        let name = format!("model.layers.{layer}.{}.{}", projection.block(), projection.name());
-        let bias = a.has_bias(projection).then(|| weights(&format!("{name}.bias"), &[out])).transpose()?;
-        let bias = bias.as_ref().map(FrozenWeight::to_f32);
-        let weight = weights(&format!("{name}.weight"), &[out, inp])?;
-        let norm = match a.output_norm(projection) {
-            Some((name, channels)) => Some(OutputNorm { weight: vector(name, channels)?, groups: out / channels }),
-            None => None,
-        };
-        Ok(FrozenProjection { linear: backend.pack_linear(weight, out, inp, bias.as_deref())?, norm })
-    };
-    let [attention_norm, mlp_norm] = match a.input_norms() {
-        Some(names) => names.map(|name| vector(name, a.hidden_size).map(Some)),
-        None => [Ok(None), Ok(None)],
-    };
-    let [q, k, v, o, gate, up, down] = Projection::ALL.map(projection);
-    let projections = [q?, k?, v?, o?, gate?, up?, down?];
-    Ok(Layer { attention_norm: attention_norm?, mlp_norm: mlp_norm?, projections })
+    /// The table of angles for heads of this size. Blocks with the same frequencies share one.
+    pub(super) fn rotary(&mut self, rotary: Rotary, head_dim: usize) -> Result<Arc<B::Rotary>, WorkerError> {
+        if let Some((.., table)) = self.rotary.iter().find(|known| (known.0, known.1) == (rotary, head_dim)) {
+            return Ok(Arc::clone(table));
+        }
+        let (cos, sin) = rotary::tables(rotary, head_dim, self.architecture.max_positions);
+        let table = Arc::new(self.backend.upload_rotary(&cos, &sin, head_dim / 2)?);
+        self.rotary.push((rotary, head_dim, Arc::clone(&table)));
+        Ok(table)
+    }
 }

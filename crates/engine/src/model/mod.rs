@@ -1,64 +1,50 @@
-//! One decoder for every LLaMA-like family, described by [`Architecture`], written over the [`Backend`] contract.
+//! The decoder of every family, as an [`Architecture`] describes it, written over the [`Backend`] contract.
+//!
+//! A [`Decoder`] is a list of layers. A layer (`layer.rs`) owns the residual stream, the norms around its blocks, and
+//! recomputation. A block (`block/`) owns its weights, both passes and its cache. Every pass is the one loop of
+//! `forward.rs`.
 //!
 //! The backward pass is written by hand and computes only what LoRA needs: no gradient of a frozen weight, and none below the lowest
 //! adapter.
 
 mod backward;
 mod batch;
+mod block;
+mod context;
 mod decode;
 mod forward;
+mod layer;
+mod linear;
 mod load;
-mod norms;
+mod norm;
 mod rotary;
 mod states;
 mod trace;
 
 pub use backward::OnLayer;
 pub use batch::{Batch, Rows};
+pub(crate) use block::shares_prefixes;
 pub use decode::DecodeCache;
 pub use forward::{Keep, Tape};
 pub use load::Weights;
 
 use crate::lora::Adapter;
 use crate::progress::Progress;
-use ballast_basemodel::{Architecture, Projection};
-use ballast_kernels::{AttentionShape, Backend, GatedActivation, Head, NormKind};
-use norms::OutputNorm;
+use ballast_basemodel::Architecture;
+use ballast_kernels::{Backend, Head};
+use layer::Layer;
+use linear::Linear;
+use norm::Norm;
 use std::sync::Arc;
 
 /// The base model on a device.
 pub struct Decoder<B: Backend> {
     backend: Arc<B>,
     architecture: Architecture,
-    attention: AttentionShape,
-    norm_kind: NormKind,
-    activation: GatedActivation,
     embedding: B::Embedding,
     layers: Vec<Layer<B>>,
-    final_norm: B::Reals,
-    head: B::Linear,
-    rotary: B::Rotary,
-}
-
-/// The frozen weights of one layer.
-struct Layer<B: Backend> {
-    /// Norms before attention and before the MLP, if the family has them.
-    attention_norm: Option<B::Reals>,
-    mlp_norm: Option<B::Reals>,
-    /// By [`Projection`].
-    projections: [FrozenProjection<B>; Projection::ALL.len()],
-}
-
-struct FrozenProjection<B: Backend> {
-    linear: B::Linear,
-    /// Norm after the projection, if the family has one.
-    norm: Option<OutputNorm<B>>,
-}
-
-impl<B: Backend> Layer<B> {
-    fn projection(&self, projection: Projection) -> &FrozenProjection<B> {
-        &self.projections[projection as usize]
-    }
+    final_norm: Norm<B>,
+    head: Linear<B>,
 }
 
 /// Input of a forward or backward pass.
@@ -87,10 +73,6 @@ impl<B: Backend> Decoder<B> {
     /// The output head.
     #[must_use]
     pub fn head(&self) -> Head<'_, B> {
-        Head { weight: &self.head, softcap: None }
-    }
-
-    fn width(&self, projection: Projection) -> usize {
-        self.architecture.projection_shape(projection).0
+        Head { weight: self.head.weight(), softcap: self.architecture.logit_softcap }
     }
 }

@@ -3,22 +3,22 @@
 //! Frequencies are computed in f64. Frequencies and angles are then rounded to f32, as transformers does, because models are trained like
 //! that: at position 200 the exact angles differ by 1e-5.
 
-use ballast_basemodel::{Architecture, RotaryScaling};
+use ballast_basemodel::{Rotary, RotaryScaling};
 use std::f64::consts::TAU;
 
 /// cos and sin of every angle, `[positions, head_dim / 2]` each, row-major.
-pub(super) fn tables(architecture: &Architecture) -> (Vec<f32>, Vec<f32>) {
-    let frequencies = frequencies(architecture);
-    let angles = (0..architecture.max_positions)
+pub(super) fn tables(rotary: Rotary, head_dim: usize, positions: usize) -> (Vec<f32>, Vec<f32>) {
+    let frequencies = frequencies(rotary, head_dim);
+    let angles = (0..positions)
         .flat_map(|position| frequencies.iter().map(move |frequency| f64::from(position as f32 * frequency)));
     angles.map(|angle| (angle.cos() as f32, angle.sin() as f32)).unzip()
 }
 
 /// Radians per position, for each pair of channels.
-fn frequencies(architecture: &Architecture) -> Vec<f32> {
-    (0..architecture.head_dim / 2)
-        .map(|pair| architecture.rope_theta.powf(-2.0 * pair as f64 / architecture.head_dim as f64))
-        .map(|frequency| scaled(frequency, &architecture.rope_scaling) as f32)
+fn frequencies(rotary: Rotary, head_dim: usize) -> Vec<f32> {
+    (0..head_dim / 2)
+        .map(|pair| rotary.theta.powf(-2.0 * pair as f64 / head_dim as f64))
+        .map(|frequency| scaled(frequency, &rotary.scaling) as f32)
         .collect()
 }
 

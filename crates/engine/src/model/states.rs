@@ -1,9 +1,9 @@
 //! Reads hidden states between layers.
 
-use super::forward::{Keys, Residual};
+use super::context::{Observer, Past};
+use super::layer::{LayerTape, Residual};
 use super::{Decoder, Pass, Rows};
 use crate::WorkerError;
-use ballast_basemodel::Projection;
 use ballast_kernels::Backend;
 
 impl<B: Backend> Decoder<B> {
@@ -12,31 +12,35 @@ impl<B: Backend> Decoder<B> {
     /// # Errors
     /// When the device fails.
     pub fn states(&self, pass: &Pass<'_, B>, rows: &Rows<B>, layers: &[usize]) -> Result<Vec<Vec<f32>>, WorkerError> {
-        let mut states = Vec::with_capacity(layers.len());
-        let mut residual = self.embed(pass)?;
-        for layer in 0..self.layers.len().min(layers.last().map_or(0, |last| last + 1)) {
-            let wanted = self.wanted(layer, rows);
-            residual = self.layer_forward(layer, residual, pass, Keys::Packed, wanted)?.0;
-            if layers.contains(&layer) {
-                let rows = if wanted.is_none() { Some(rows) } else { None };
-                states.push(self.read(&residual, rows)?);
-            }
-        }
-        Ok(states)
+        let depth = self.layers.len().min(layers.last().map_or(0, |last| last + 1));
+        let mut reader = Reader { decoder: self, rows, layers, states: Vec::new() };
+        self.run(0..depth, self.embed(pass)?, pass, Some(rows), Past::None, &mut reader)?;
+        Ok(reader.states)
     }
+}
 
-    /// The sum of the stream and the output that is still to be added. Without `rows`, the whole matrix.
-    fn read(&self, residual: &Residual<B>, rows: Option<&Rows<B>>) -> Result<Vec<f32>, WorkerError> {
-        let read = |matrix: &B::Activations| -> Result<Vec<f32>, WorkerError> {
-            match rows {
-                None => Ok(self.backend.read_activations(matrix)?),
-                Some(rows) => Ok(self.backend.read_activations(&self.at(rows, matrix, Projection::O)?)?),
-            }
+struct Reader<'a, B: Backend> {
+    decoder: &'a Decoder<B>,
+    rows: &'a Rows<B>,
+    layers: &'a [usize],
+    states: Vec<Vec<f32>>,
+}
+
+impl<B: Backend> Observer<B> for Reader<'_, B> {
+    fn after_layer(&mut self, layer: usize, _: LayerTape<B>, output: &Residual<B>) -> Result<(), WorkerError> {
+        if !self.layers.contains(&layer) {
+            return Ok(());
+        }
+        let (backend, hidden) = (&*self.decoder.backend, self.decoder.architecture.hidden_size);
+        let read = |matrix| -> Result<Vec<f32>, WorkerError> {
+            let gathered = (!output.narrowed).then(|| self.rows.gather(backend, matrix, hidden)).transpose()?;
+            Ok(backend.read_activations(gathered.as_ref().unwrap_or(matrix))?)
         };
-        let mut state = read(&residual.x)?;
-        if let Some(delta) = &residual.delta {
+        let mut state = read(&output.x)?;
+        if let Some(delta) = &output.delta {
             state.iter_mut().zip(read(delta)?).for_each(|(x, delta)| *x += delta);
         }
-        Ok(state)
+        self.states.push(state);
+        Ok(())
     }
 }

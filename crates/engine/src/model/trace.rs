@@ -1,17 +1,18 @@
 //! Forward passes that show what an adapter does in each layer.
 
-use super::forward::{Keys, LayerTape, Residual};
-use super::{Decoder, Pass, Rows};
+use super::context::{Observer, Past};
+use super::layer::{LayerTape, Residual};
+use super::{Decoder, Linear, Pass, Rows};
 use crate::WorkerError;
 use crate::lora::Adapter;
-use ballast_basemodel::Projection;
 use ballast_kernels::Backend;
 
 /// What happened in one layer at the requested rows.
 pub(crate) struct Trace {
-    /// The activations of the MLP, which its down projection reads: `[rows, intermediate]`.
+    /// What the layer's last linear layer reads, the activations of the MLP: `[rows, width]`.
     pub(crate) activations: Vec<f32>,
-    /// For each row `‖ΔW a‖ / ‖W a‖`, averaged over the adapted projections. Empty without an update to measure.
+    pub(crate) width: usize,
+    /// For each row `‖ΔW a‖ / ‖W a‖`, averaged over the adapted linear layers; 0 if there are none.
     pub(crate) effects: Vec<f32>,
 }
 
@@ -22,57 +23,11 @@ impl<B: Backend> Decoder<B> {
         pass: &Pass<'_, B>,
         rows: &Rows<B>,
         update: Option<&Adapter<'_, B>>,
-        mut on_layer: impl FnMut(Trace),
+        on_layer: &mut dyn FnMut(Trace),
     ) -> Result<(), WorkerError> {
-        let mut residual = self.embed(pass)?;
-        for layer in 0..self.layers.len() {
-            let (next, tape) = self.layer_forward(layer, residual, pass, Keys::Packed, None)?;
-            residual = next;
-            let gated = self.at(rows, &self.gated(&tape.gate, &tape.up, pass.batch.all.count)?, Projection::Up)?;
-            let effects = update.map(|update| self.effects(layer, &tape, &gated, rows, update)).transpose()?;
-            on_layer(Trace {
-                activations: self.backend.read_activations(&gated)?,
-                effects: effects.unwrap_or_default(),
-            });
-        }
-        Ok(())
-    }
-
-    fn effects(
-        &self,
-        layer: usize,
-        tape: &LayerTape<B>,
-        gated: &B::Activations,
-        rows: &Rows<B>,
-        update: &Adapter<'_, B>,
-    ) -> Result<Vec<f32>, WorkerError> {
-        let (weights, count) = (&self.layers[layer], rows.wanted.count);
-        let mut before_attention = self.at(rows, &tape.attention_input, Projection::O)?;
-        let attention_input = self.block_input(&mut before_attention, None, weights.attention_norm.as_ref(), count)?;
-        let mut before_mlp = self.at(rows, &tape.mlp_input, Projection::O)?;
-        let mlp_input = self.block_input(&mut before_mlp, None, weights.mlp_norm.as_ref(), count)?;
-        let attended = self.at(rows, &tape.attended, Projection::Q)?;
-        let (mut sums, mut adapted) = (vec![0.0; count], 0_u8);
-        for projection in Projection::ALL {
-            let Some(path) = update.path(layer, projection, &rows.wanted.packing) else { continue };
-            let x = match projection {
-                Projection::Q | Projection::K | Projection::V => attention_input.of(&before_attention),
-                Projection::O => &attended,
-                Projection::Gate | Projection::Up => mlp_input.of(&before_mlp),
-                Projection::Down => gated,
-            };
-            let (linear, width) = (&weights.projection(projection).linear, self.width(projection));
-            let mut y = self.backend.activations(count, width)?;
-            self.backend.linear(x, linear, None, &mut y)?;
-            let base = self.backend.read_activations(&y)?;
-            self.backend.linear(x, linear, Some((&path, &mut self.backend.reals(count * path.rank)?)), &mut y)?;
-            let tuned = self.backend.read_activations(&y)?;
-            for (sum, (base, tuned)) in sums.iter_mut().zip(base.chunks_exact(width).zip(tuned.chunks_exact(width))) {
-                *sum += relative_change(base, tuned);
-            }
-            adapted += 1;
-        }
-        Ok(sums.iter().map(|sum| sum / f32::from(adapted.max(1))).collect())
+        let effects = vec![0.0; rows.wanted.count];
+        let mut tracer = Tracer { backend: &*self.backend, rows, update, on_layer, read: None, effects, adapted: 0 };
+        self.run(0..self.layers.len(), self.embed(pass)?, pass, None, Past::None, &mut tracer).map(drop)
     }
 
     /// As [`Decoder::hidden`], once for each layer without the update of that layer. The layers below it are computed once for all.
@@ -81,21 +36,56 @@ impl<B: Backend> Decoder<B> {
         pass: &Pass<'_, B>,
         rows: &Rows<B>,
     ) -> Result<Vec<B::Activations>, WorkerError> {
-        let base = Pass { adapter: None, ..*pass };
-        let forward = |layer, residual, pass| {
-            self.layer_forward(layer, residual, pass, Keys::Packed, self.wanted(layer, rows)).map(|(next, _)| next)
-        };
+        let (base, depth) = (Pass { adapter: None, ..*pass }, self.layers.len());
+        let run = |layers, residual, pass| self.run(layers, residual, pass, Some(rows), Past::None, &mut ());
         let (mut below, mut hidden) = (self.embed(pass)?, Vec::new());
-        for left_out in 0..self.layers.len() {
-            let copy = |x| self.copy(x, &pass.batch.all);
-            let mut residual = Residual { x: copy(&below.x)?, delta: below.delta.as_ref().map(copy).transpose()? };
-            for layer in left_out..self.layers.len() {
-                residual = forward(layer, residual, if layer == left_out { &base } else { pass })?;
-            }
-            hidden.push(self.finish(residual, rows)?.0);
-            below = forward(left_out, below, pass)?;
+        for layer in 0..depth {
+            let present = if below.narrowed { &rows.wanted } else { &pass.batch.all };
+            let copy = |x| present.copy(&self.backend, x, self.architecture.hidden_size);
+            let (x, delta) = (copy(&below.x)?, below.delta.as_ref().map(copy).transpose()?);
+            let without = run(layer..layer + 1, Residual { x, delta, narrowed: below.narrowed }, &base)?;
+            hidden.push(self.finish(run(layer + 1..depth, without, pass)?, rows)?.0);
+            below = run(layer..layer + 1, below, pass)?;
         }
         Ok(hidden)
+    }
+}
+
+struct Tracer<'a, B: Backend> {
+    backend: &'a B,
+    rows: &'a Rows<B>,
+    update: Option<&'a Adapter<'a, B>>,
+    on_layer: &'a mut dyn FnMut(Trace),
+    /// What the latest linear layer read at the rows, and its width.
+    read: Option<(B::Activations, usize)>,
+    /// For each row, the sum over the adapted linear layers of this layer so far.
+    effects: Vec<f32>,
+    /// The number of those.
+    adapted: u16,
+}
+
+impl<B: Backend> Observer<B> for Tracer<'_, B> {
+    fn before_linear(&mut self, linear: &Linear<B>, x: &B::Activations) -> Result<(), WorkerError> {
+        let x = self.rows.gather(self.backend, x, linear.inputs)?;
+        if let Some(update) = self.update.filter(|update| linear.is_adapted_by(update)) {
+            let output = |adapter| -> Result<Vec<f32>, WorkerError> {
+                Ok(self.backend.read_activations(&linear.apply(self.backend, adapter, &x, &self.rows.wanted)?.0)?)
+            };
+            let (base, tuned) = (output(None)?, output(Some(update))?);
+            let rows = base.chunks_exact(linear.outputs).zip(tuned.chunks_exact(linear.outputs));
+            self.effects.iter_mut().zip(rows).for_each(|(sum, (base, tuned))| *sum += relative_change(base, tuned));
+            self.adapted += 1;
+        }
+        self.read = Some((x, linear.inputs));
+        Ok(())
+    }
+
+    fn after_layer(&mut self, _: usize, _: LayerTape<B>, _: &Residual<B>) -> Result<(), WorkerError> {
+        let Some((read, width)) = self.read.take() else { return Ok(()) };
+        let adapted = f32::from(std::mem::take(&mut self.adapted).max(1));
+        let effects = self.effects.iter_mut().map(|sum| std::mem::take(sum) / adapted).collect();
+        (self.on_layer)(Trace { activations: self.backend.read_activations(&read)?, width, effects });
+        Ok(())
     }
 }
 

@@ -79,7 +79,7 @@ impl<'a, B: Backend> Passes<'a, B> {
     /// The same for some sequences alone, so that the bits do not depend on the rest of the micro-batch.
     pub(super) fn reference_of(&self, sequences: &[Sequence]) -> Result<Vec<f32>, WorkerError> {
         let backend = self.backend();
-        let prefix = Prefix::on(backend);
+        let prefix = Prefix::on(self.decoder());
         let packed = Packed::new(sequences, self.decoder().architecture(), prefix).map_err(WorkerError::Internal)?;
         let batch = Batch::new(backend, &packed.ids, &packed.layout)?;
         self.log_probabilities(&batch, &Rows::new(backend, &packed.rows, &packed.layout)?, &packed.targets)

@@ -5,7 +5,6 @@ mod profile;
 
 use crate::WorkerError;
 use crate::collective::{DeviceCollective, NcclDevice, NcclSetup, RingSetup, SingleRank, TcpRing};
-use crate::evaluate;
 use crate::memory::MemoryEstimate;
 use crate::trainer::{ExportedState, StepOutcome, Trainer};
 use async_trait::async_trait;
@@ -140,7 +139,7 @@ impl<B: NcclDevice> Engine for TrainerEngine<B> {
     }
 
     fn evaluate(&mut self, task: &Task) -> Result<task_result::Result, WorkerError> {
-        let result = evaluate::run(&mut self.trainer, task).map_err(|error| self.planned.with_estimate(error))?;
+        let result = self.trainer.model().evaluate(task).map_err(|error| self.planned.with_estimate(error))?;
         self.ensure_unchanged()?;
         Ok(result)
     }

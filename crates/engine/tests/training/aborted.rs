@@ -1,7 +1,7 @@
 //! An aborted step ends at the next layer.
 
 use super::support::{decoder, part, run_spec, sample, shard, trainer};
-use ballast_basemodel::Architecture;
+use ballast_basemodel::Hyperparameters;
 use ballast_engine::WorkerError;
 use ballast_engine::collective::{Collective, CollectiveError, SingleRank};
 use std::cell::Cell;
@@ -43,7 +43,7 @@ impl Collective for Aborted {
 
 #[test]
 fn an_aborted_step_ends_at_the_next_layer_and_changes_nothing() {
-    let architecture = Architecture { layers: LAYERS, ..Architecture::tiny() };
+    let architecture = Hyperparameters { layers: LAYERS, ..Hyperparameters::tiny() }.describe();
     let decoder = decoder(&architecture, 1);
     let batch = |number| vec![sample(number, 6, 2, architecture.vocab_size)];
     let whole = shard(1, &[batch(1), batch(2), batch(3)]);

@@ -1,7 +1,7 @@
 //! Activation checkpointing: less memory, the same bits.
 
 use super::support::{ALL_LINEAR, decoder, run_spec, sample, shard, trainer};
-use ballast_basemodel::{Architecture, ModelSource};
+use ballast_basemodel::{Architecture, Hyperparameters, ModelSource};
 use ballast_engine::collective::SingleRank;
 use ballast_engine::model::Decoder;
 use ballast_engine::trainer::Trainer;
@@ -92,7 +92,7 @@ fn a_run_may_go_on_with_or_without() {
 
 #[test]
 fn it_takes_less_memory_and_its_work_counts_as_progress() {
-    let decoder = decoder(&Architecture { layers: 12, ..Architecture::tiny() }, 1);
+    let decoder = decoder(&Hyperparameters { layers: 12, ..Hyperparameters::tiny() }.describe(), 1);
     let step = &shard(1, &[vec![sample(1, 60, 2, 61)]]);
     let measured = |checkpointing| {
         let mut trainer = trainer(&decoder, &run(&ALL_LINEAR, checkpointing));

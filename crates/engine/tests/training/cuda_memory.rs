@@ -1,8 +1,8 @@
 //! Tests the memory plan on a CUDA device: a real one, or the software device (`make test-cuda`), which uses memory like a real one.
 
-use super::memory::{STORED, architectures, assert_close, compare, run};
+use super::memory::{STORED, assert_close, compare, models, run};
 use super::support::{ALL_LINEAR, decoder_on, sample, shard, trainer};
-use ballast_basemodel::{Architecture, QkNorm};
+use ballast_basemodel::{Hyperparameters, QkNorm};
 use ballast_engine::collective::SingleRank;
 use ballast_engine::memory::{MicroBatchSize, estimate};
 use ballast_engine::model::Keep;
@@ -30,7 +30,7 @@ fn the_estimate_is_what_a_run_takes() {
         (3, Storage::Bf16, 37, false),
     ];
     for (number, storage, tokens, checkpointing) in cases {
-        let architecture = Architecture { layers: 3, ..architectures()[number].clone() };
+        let architecture = Hyperparameters { layers: 3, ..models()[number] }.describe();
         let run = run(&ALL_LINEAR, 0.2, checkpointing);
         let sequences = [sample(1, tokens - 20, 9, 61), sample(2, 20, 9, 61)];
         let footprint = CudaFootprint { storage };
@@ -55,7 +55,7 @@ fn steps() -> Vec<StepShard> {
 /// Hashes of the state after each step. With `reserved`, checks that everything but permanent buffers fits into the reserved memory, also
 /// after the state was replaced.
 fn trained(storage: Storage, checkpointing: bool, reserved: bool) -> Vec<[u8; 32]> {
-    let architecture = Architecture { layers: 3, qk_norm: Some(QkNorm::Head), ..Architecture::tiny() };
+    let architecture = Hyperparameters { layers: 3, qk_norm: Some(QkNorm::Head), ..Hyperparameters::tiny() }.describe();
     let decoder = decoder_on(backend(storage), &architecture);
     let run = run(&ALL_LINEAR, 0.2, checkpointing);
     let mut trainer = trainer(&decoder, &run);

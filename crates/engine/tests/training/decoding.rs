@@ -1,10 +1,9 @@
 //! Compares decoding with a cache, and the results of evaluation, with passes over whole sequences.
 
 use super::support::{decoder, run_spec, sample, shard, trainer, with_olmo2_norms};
-use ballast_basemodel::{Architecture, QkNorm};
+use ballast_basemodel::{Architecture, Hyperparameters, QkNorm};
 use ballast_engine::collective::SingleRank;
-use ballast_engine::evaluate;
-use ballast_engine::generate::{Limits, greedy_each};
+use ballast_engine::generate::{Generator, Settings, generate_each};
 use ballast_engine::lora::Adapter;
 use ballast_engine::model::{Batch, Decoder, Pass, Rows};
 use ballast_engine::progress::Progress;
@@ -17,9 +16,9 @@ use ballast_proto::v1::{GenerateTask, ScoreTask};
 use std::sync::Arc;
 
 fn architectures() -> [Architecture; 3] {
-    let tiny = Architecture::tiny();
-    let window = Architecture { sliding_window: Some(4), qk_norm: Some(QkNorm::Head), ..tiny.clone() };
-    [with_olmo2_norms(&tiny), window, tiny]
+    let tiny = Hyperparameters::tiny();
+    let window = Hyperparameters { sliding_window: Some(4), qk_norm: Some(QkNorm::Head), ..tiny };
+    [with_olmo2_norms(tiny), window, tiny].map(|model| model.describe())
 }
 
 /// A trainer after a few steps, so that its adapter has an effect.
@@ -62,16 +61,16 @@ fn greedy(decoder: &Decoder<CpuBackend>, adapter: Option<&Adapter<'_, CpuBackend
 fn cached_decoding_is_uncached_decoding() {
     for architecture in architectures() {
         let decoder = decoder(&architecture, 1);
-        let mut trainer = tuned(&decoder);
+        let trainer = tuned(&decoder);
         let prompt_ids = sample(77, 9, 1, 61).token_ids;
         let (base, tuned) = (greedy(&decoder, None, &prompt_ids), {
             let adapter = trainer.adapter();
             greedy(&decoder, Some(&adapter), &prompt_ids)
         });
         assert_ne!(base, tuned, "the adapter changes nothing, so nothing is tested");
-        let mut decode = |stop_ids: Vec<u32>| {
+        let decode = |stop_ids: Vec<u32>| {
             let task = GenerateTask { prompt_ids: prompt_ids.clone(), max_new_tokens: 12, stop_ids };
-            match evaluate::run(&mut trainer, &Task::Generate(task)).unwrap() {
+            match trainer.model().evaluate(&Task::Generate(task)).unwrap() {
                 TaskResult::Generate(result) => (result.base_ids, result.tuned_ids),
                 other => panic!("{other:?}"),
             }
@@ -94,8 +93,8 @@ fn sequences_are_decoded_together_as_separately() {
         for adapter in [None, Some(&adapter)] {
             let alone: Vec<Vec<u32>> = prompts.iter().map(|prompt| greedy(&decoder, adapter, prompt)).collect();
             let each = |stop_ids: &[u32]| {
-                let limits = Limits { max_new_tokens: 12, stop_ids };
-                greedy_each(&decoder, adapter, &prompts, limits, &Progress::new()).unwrap()
+                let settings = Settings { max_new_tokens: 12, stop_ids, sampling: None };
+                generate_each(&decoder, adapter, &prompts, settings, &Progress::new()).unwrap()
             };
             assert_eq!(each(&[]), alone);
             let stop = alone[1][3];
@@ -103,6 +102,34 @@ fn sequences_are_decoded_together_as_separately() {
             let stopped: Vec<Vec<u32>> = alone.iter().map(|ids| ids[..until(ids)].to_vec()).collect();
             assert_eq!(each(&[stop]), stopped);
         }
+    }
+}
+
+/// Each answer is the one that the model gives alone and without a cache, whoever joins or leaves the batch meanwhile.
+#[test]
+fn requests_join_and_leave_a_running_batch() {
+    for architecture in architectures() {
+        let (decoder, progress) = (decoder(&architecture, 1), Progress::new());
+        let prompts = [5, 8, 11, 64].map(|len| sample(len as u64, len, 1, 61).token_ids);
+        let settings = Settings { max_new_tokens: 12, stop_ids: &[], sampling: None };
+        let mut generator = Generator::new(&decoder, None, &progress);
+        let (mut answers, mut finished) = (vec![Vec::new(); 4], Vec::new());
+        for step in 0.. {
+            match step {
+                0 | 2 | 4 | 6 => assert_eq!(generator.add(&prompts[step / 2], settings).unwrap(), step / 2),
+                7 => generator.cancel(1),
+                _ if generator.is_idle() => break,
+                _ => {}
+            }
+            for output in generator.step().unwrap() {
+                answers[output.request].extend(output.token);
+                finished.extend(output.finished.then_some((output.request, step)));
+            }
+        }
+        let alone: Vec<Vec<u32>> = prompts[..3].iter().map(|prompt| greedy(&decoder, None, prompt)).collect();
+        // The last prompt has all the model's positions.
+        assert_eq!(answers, [&alone[0][..], &alone[1][..5], &alone[2], &[]]);
+        assert_eq!(finished, [(3, 6), (0, 11), (2, 15)]);
     }
 }
 
@@ -118,7 +145,7 @@ fn hidden_states_lead_to_the_logits() {
         let batch = Batch::new(backend, &prompts.concat(), &layout).unwrap();
         let rows = Rows::new(backend, &[4, 13], &layout).unwrap();
         let pass = Pass { batch: &batch, adapter: None, progress: &progress };
-        let (hidden, last) = (architecture.hidden_size, architecture.layers - 1);
+        let (hidden, last) = (architecture.hidden_size, architecture.layers.len() - 1);
         let states = decoder.states(&pass, &rows, &(0..=last).collect::<Vec<_>>()).unwrap();
         assert_eq!(states.iter().map(Vec::len).collect::<Vec<_>>(), vec![2 * hidden; last + 1]);
         assert!(states.windows(2).all(|pair| pair[0] != pair[1]));
@@ -129,7 +156,7 @@ fn hidden_states_lead_to_the_logits() {
         let weights = |row: usize| -> Vec<f32> {
             let (state, normed) = (&states[last][row * hidden..][..hidden], &normed[row * hidden..][..hidden]);
             let mean = state.iter().map(|x| x * x).sum::<f32>() / hidden as f32;
-            let scale = (mean + architecture.norm_epsilon).sqrt();
+            let scale = (mean + architecture.final_norm.epsilon).sqrt();
             state.iter().zip(normed).map(|(x, y)| y * scale / x).collect()
         };
         for (one, other) in weights(0).into_iter().zip(weights(1)) {
@@ -140,9 +167,9 @@ fn hidden_states_lead_to_the_logits() {
 
 #[test]
 fn decoding_ends_with_the_models_positions() {
-    let mut trainer = trainer(&decoder(&Architecture::tiny(), 1), &run_spec());
+    let trainer = trainer(&decoder(&Architecture::tiny(), 1), &run_spec());
     let task = GenerateTask { prompt_ids: sample(1, 62, 1, 61).token_ids, max_new_tokens: 100, stop_ids: vec![] };
-    let TaskResult::Generate(result) = evaluate::run(&mut trainer, &Task::Generate(task)).unwrap() else {
+    let TaskResult::Generate(result) = trainer.model().evaluate(&Task::Generate(task)).unwrap() else {
         panic!("a generate task was scored")
     };
     assert_eq!(result.base_ids.len(), 2);
@@ -159,10 +186,10 @@ fn log_softmax(row: &[f64]) -> Vec<f64> {
 fn scores_are_those_of_the_logits() {
     for architecture in architectures() {
         let decoder = decoder(&architecture, 1);
-        let mut trainer = tuned(&decoder);
+        let trainer = tuned(&decoder);
         let sequence = sample(5, 15, 6, 61);
         let task = ScoreTask { sequence: Some(sequence.clone()), kl_positions: 4 };
-        let TaskResult::Score(scores) = evaluate::run(&mut trainer, &Task::Score(task)).unwrap() else {
+        let TaskResult::Score(scores) = trainer.model().evaluate(&Task::Score(task)).unwrap() else {
             panic!("a score task was decoded")
         };
         let adapter = trainer.adapter();
@@ -186,8 +213,8 @@ fn scores_are_those_of_the_logits() {
 
 #[test]
 fn malformed_tasks_are_refused() {
-    let mut trainer = trainer(&decoder(&Architecture::tiny(), 1), &run_spec());
-    let mut refused = |task: Task| evaluate::run(&mut trainer, &task).unwrap_err().to_string();
+    let trainer = trainer(&decoder(&Architecture::tiny(), 1), &run_spec());
+    let refused = |task: Task| trainer.model().evaluate(&task).unwrap_err().to_string();
     assert!(refused(Task::Score(ScoreTask::default())).contains("no token bears loss"));
     assert!(refused(Task::Generate(GenerateTask::default())).contains("no tokens"));
     let unknown = GenerateTask { prompt_ids: vec![61], ..GenerateTask::default() };

@@ -1,7 +1,7 @@
 //! Compares the adapter gradients of whole models with central differences of the loss, for every option of the decoder.
 
 use super::support::{decoder, run_spec, sample, shard, trainer, uniform, with_olmo2_norms};
-use ballast_basemodel::{Activation, Architecture, QkNorm, RotaryScaling};
+use ballast_basemodel::{Activation, Architecture, Hyperparameters, QkNorm, Rotary, RotaryScaling};
 use ballast_engine::collective::SingleRank;
 use ballast_engine::lora::{Adapter, DropoutKey, LoraLayout};
 use ballast_engine::model::{Batch, Decoder, Pass, Rows};
@@ -116,46 +116,49 @@ fn grouped_query_attention() {
 
 #[test]
 fn one_key_value_head() {
-    check(&Architecture { kv_heads: 1, ..Architecture::tiny() });
+    check(&Hyperparameters { kv_heads: 1, ..Hyperparameters::tiny() }.describe());
 }
 
 #[test]
 fn biases() {
-    check(&Architecture { qkv_bias: true, output_bias: true, mlp_bias: true, ..Architecture::tiny() });
+    check(&Hyperparameters { qkv_bias: true, output_bias: true, mlp_bias: true, ..Hyperparameters::tiny() }.describe());
 }
 
 #[test]
 fn query_and_key_norms() {
-    check(&Architecture { qk_norm: Some(QkNorm::Head), ..Architecture::tiny() });
+    check(&Hyperparameters { qk_norm: Some(QkNorm::Head), ..Hyperparameters::tiny() }.describe());
 }
 
 #[test]
 fn olmo_2_norms() {
-    check(&with_olmo2_norms(&Architecture::tiny()));
+    check(&with_olmo2_norms(Hyperparameters::tiny()).describe());
 }
 
 #[test]
 fn gemma_switches() {
-    check(&Architecture {
-        norm_unit_offset: true,
-        qk_norm: Some(QkNorm::Head),
-        activation: Activation::GeluTanh,
-        embedding_scale: 24f32.sqrt(),
-        tied_embeddings: true,
-        ..Architecture::tiny()
-    });
+    check(
+        &Hyperparameters {
+            norm_unit_offset: true,
+            qk_norm: Some(QkNorm::Head),
+            activation: Activation::GeluTanh,
+            embedding_scale: 24f32.sqrt(),
+            tied_embeddings: true,
+            ..Hyperparameters::tiny()
+        }
+        .describe(),
+    );
 }
 
 #[test]
 fn sliding_window() {
-    check(&Architecture { sliding_window: Some(5), ..Architecture::tiny() });
+    check(&Hyperparameters { sliding_window: Some(5), ..Hyperparameters::tiny() }.describe());
 }
 
 #[test]
 fn llama3_rotary_scaling() {
-    let rope_scaling =
+    let scaling =
         RotaryScaling::Llama3 { factor: 8.0, low_freq_factor: 1.0, high_freq_factor: 4.0, original_max_positions: 16 };
-    check(&Architecture { rope_scaling, ..Architecture::tiny() });
+    check(&Hyperparameters { rotary: Rotary { theta: 1e4, scaling }, ..Hyperparameters::tiny() }.describe());
 }
 
 #[test]
@@ -174,6 +177,6 @@ fn every_lowest_adapter() {
         let lora = run.lora.clone().map(|lora| Lora { target_modules, ..lora });
         let run = RunSpec { lora, ..run };
         check_run(&Architecture::tiny(), &run);
-        check_run(&with_olmo2_norms(&Architecture::tiny()), &run);
+        check_run(&with_olmo2_norms(Hyperparameters::tiny()).describe(), &run);
     }
 }

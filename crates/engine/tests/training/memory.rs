@@ -3,7 +3,7 @@
 use super::support::{
     ALL_LINEAR, decoder_on, mixed, objectives, run_spec, sample, sequence, trainer, with_olmo2_norms,
 };
-use ballast_basemodel::{Activation, Architecture, QkNorm, StoredWeights};
+use ballast_basemodel::{Activation, Architecture, Hyperparameters, QkNorm, StoredWeights};
 use ballast_engine::Device;
 use ballast_engine::collective::SingleRank;
 use ballast_engine::lora::{Adapter, LoraLayout};
@@ -23,12 +23,12 @@ use ballast_proto::v1::{Dtype, LargestMicroBatch, Lora, RunSpec, Sequence, Strea
 const SMALL: usize = 32 << 10;
 
 /// Models in which the MLP, the head or attention take most memory, and one that keeps activations from before its norms.
-pub(crate) fn architectures() -> [Architecture; 4] {
-    let tiny = Architecture { max_positions: 512, ..Architecture::tiny() };
+pub(crate) fn models() -> [Hyperparameters; 4] {
+    let tiny = Hyperparameters { max_positions: 512, ..Hyperparameters::tiny() };
     [
-        Architecture { layers: 10, hidden_size: 64, intermediate_size: 256, ..tiny.clone() },
-        Architecture { layers: 3, vocab_size: 3000, tied_embeddings: true, qkv_bias: true, ..tiny.clone() },
-        Architecture {
+        Hyperparameters { layers: 10, hidden_size: 64, intermediate_size: 256, ..tiny },
+        Hyperparameters { layers: 3, vocab_size: 3000, tied_embeddings: true, qkv_bias: true, ..tiny },
+        Hyperparameters {
             layers: 6,
             heads: 8,
             kv_heads: 2,
@@ -36,10 +36,14 @@ pub(crate) fn architectures() -> [Architecture; 4] {
             qk_norm: Some(QkNorm::Head),
             norm_unit_offset: true,
             activation: Activation::GeluTanh,
-            ..tiny.clone()
+            ..tiny
         },
-        with_olmo2_norms(&Architecture { layers: 6, hidden_size: 64, intermediate_size: 96, ..tiny }),
+        with_olmo2_norms(Hyperparameters { layers: 6, hidden_size: 64, intermediate_size: 96, ..tiny }),
     ]
+}
+
+pub(crate) fn architectures() -> [Architecture; 4] {
+    models().map(|model| model.describe())
 }
 
 /// A model without files.
@@ -280,7 +284,7 @@ impl DistanceScratch for Bf16 {
 
 /// The shape of SmolLM2-135M, with a smaller vocabulary and fewer positions to save time.
 fn smollm2() -> Architecture {
-    Architecture {
+    Hyperparameters {
         hidden_size: 576,
         intermediate_size: 1536,
         layers: 30,
@@ -289,8 +293,9 @@ fn smollm2() -> Architecture {
         head_dim: 64,
         vocab_size: 49_152,
         tied_embeddings: true,
-        ..Architecture::tiny()
+        ..Hyperparameters::tiny()
     }
+    .describe()
 }
 
 fn of_1024_tokens(keep: Keep) -> MicroBatchSize {
@@ -350,7 +355,7 @@ fn checkpointing_is_estimated_too() {
     let of = |keep| estimate(Bf16, &architecture, STORED, &layout, of_1024_tokens(keep), &run_spec()).unwrap();
     let (everything, inputs) = (of(Keep::Everything), of(Keep::Inputs));
     assert!(inputs.kept < everything.kept / 5 && inputs.total() < everything.total(), "{inputs}\n{everything}");
-    let (layers, stored) = (architecture.layers, 2 * 1024 * architecture.hidden_size);
+    let (layers, stored) = (architecture.layers.len(), 2 * 1024 * architecture.hidden_size);
     assert!((layers * stored..(layers + 4) * stored).contains(&inputs.kept), "{inputs}");
     assert_eq!((inputs.weights, inputs.adapter), (everything.weights, everything.adapter));
 }
@@ -364,7 +369,7 @@ fn a_long_context_costs_a_run_of_short_sequences_nothing() {
         ..run(&["q_proj"], 0.0, false)
     };
     let estimate = |max_positions| {
-        let architecture = Architecture { max_positions, ..Architecture::tiny() };
+        let architecture = Hyperparameters { max_positions, ..Hyperparameters::tiny() }.describe();
         of_run(&run, &architecture, STORED, Device::Cpu, 1).unwrap()
     };
     assert_eq!(estimate(1 << 31), estimate(32));

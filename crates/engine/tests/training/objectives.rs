@@ -3,7 +3,6 @@
 use super::support::{decoder, mixed, run_spec, sample, shard, trainer};
 use ballast_basemodel::Architecture;
 use ballast_engine::collective::SingleRank;
-use ballast_engine::evaluate;
 use ballast_engine::model::Decoder;
 use ballast_engine::trainer::{ExportedState, Trainer};
 use ballast_kernels::cpu::CpuBackend;
@@ -48,7 +47,7 @@ fn constrained_tuning_weighs_the_gradient_of_each_token() {
     let state = trained.export_state().unwrap();
     let sequence = sample(77, TOKENS as usize, PROMPT as usize, 61);
     let task = ScoreTask { sequence: Some(sequence.clone()), kl_positions: 0 };
-    let TaskResult::Score(scores) = evaluate::run(&mut trained, &Task::Score(task)).unwrap() else {
+    let TaskResult::Score(scores) = trained.model().evaluate(&Task::Score(task)).unwrap() else {
         panic!("a score task was decoded")
     };
 

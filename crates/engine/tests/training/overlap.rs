@@ -1,7 +1,7 @@
 //! Gradients are reduced while lower layers are still being computed.
 
 use super::support::{decoder, part, run_spec, sample, shard, trainer};
-use ballast_basemodel::Architecture;
+use ballast_basemodel::Hyperparameters;
 use ballast_engine::WorkerError;
 use ballast_engine::collective::{DeviceCollective, Operand, Reductions};
 use ballast_engine::progress::Progress;
@@ -51,7 +51,7 @@ impl<'a> Reductions<'a, CpuBackend> for Recording<'a> {
 
 /// The operands that a step enqueues, for a model with [`LAYERS`] layers and three micro-batches, the last of them without loss.
 fn events(run: &RunSpec, owned: fn(u32) -> bool) -> Vec<Event> {
-    let architecture = Architecture { layers: LAYERS, ..Architecture::tiny() };
+    let architecture = Hyperparameters { layers: LAYERS, ..Hyperparameters::tiny() }.describe();
     let mut trainer = trainer(&decoder(&architecture, 1), run);
     let batch = |number: u64, prompt| vec![sample(number, 6, prompt, architecture.vocab_size)];
     let silent = vec![Sequence { loss: Vec::new(), ..sample(3, 6, 2, architecture.vocab_size) }];

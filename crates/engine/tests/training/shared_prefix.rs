@@ -2,7 +2,7 @@
 
 use super::memory::{OF_CPU, architectures, compare, run};
 use super::support::{ALL_LINEAR, decoder, run_spec, sample, sequence, shard, trainer, with_olmo2_norms};
-use ballast_basemodel::{Architecture, QkNorm};
+use ballast_basemodel::{Architecture, Hyperparameters, QkNorm};
 use ballast_engine::collective::SingleRank;
 use ballast_engine::trainer::StepOutcome;
 use ballast_kernels::Storage;
@@ -34,14 +34,14 @@ fn step(architecture: &Architecture, run: &RunSpec, micro_batches: &[Vec<Sequenc
 
 #[test]
 fn loss_and_gradient_are_those_of_the_sequences_by_themselves() {
-    let wide = Architecture { max_positions: 64, ..Architecture::tiny() };
-    for (architecture, activation_checkpointing) in [
-        (wide.clone(), false),
-        (wide.clone(), true),
-        (Architecture { qk_norm: Some(QkNorm::Head), ..wide.clone() }, false),
-        (with_olmo2_norms(&wide), false),
+    let wide = Hyperparameters::tiny();
+    for (model, activation_checkpointing) in [
+        (wide, false),
+        (wide, true),
+        (Hyperparameters { qk_norm: Some(QkNorm::Head), ..wide }, false),
+        (with_olmo2_norms(wide), false),
     ] {
-        let run = RunSpec { activation_checkpointing, ..run_spec() };
+        let (architecture, run) = (model.describe(), RunSpec { activation_checkpointing, ..run_spec() });
         let all = sequences(architecture.vocab_size);
         let alone: Vec<Vec<Sequence>> = all.iter().map(|sequence| vec![sequence.clone()]).collect();
         let ((together, gradient), (apart, want)) =

@@ -1,6 +1,6 @@
 //! Small models, runs and shards, and ranks on threads.
 
-use ballast_basemodel::{Architecture, QkNorm};
+use ballast_basemodel::{Architecture, Hyperparameters, Norms, QkNorm};
 use ballast_engine::collective::{Collective, CollectiveError};
 use ballast_engine::model::Decoder;
 use ballast_engine::progress::Progress;
@@ -30,8 +30,8 @@ pub(crate) fn drawn(draw: u32, name: &str, len: usize, bound: f32) -> Vec<f32> {
 }
 
 /// The same model with the norms of OLMo 2: after attention and MLP, and of whole queries and keys.
-pub(crate) fn with_olmo2_norms(architecture: &Architecture) -> Architecture {
-    Architecture { output_norms: true, qk_norm: Some(QkNorm::Projection), ..architecture.clone() }
+pub(crate) fn with_olmo2_norms(model: Hyperparameters) -> Hyperparameters {
+    Hyperparameters { norms: Norms::After, qk_norm: Some(QkNorm::Projection), ..model }
 }
 
 /// A decoder on the CPU, as [`decoder_on`] makes them.
@@ -42,7 +42,7 @@ pub(crate) fn decoder(architecture: &Architecture, threads: usize) -> Arc<Decode
 /// A decoder with random weights, norms near one.
 pub(crate) fn decoder_on<B: Backend>(backend: B, architecture: &Architecture) -> Arc<Decoder<B>> {
     let backend = Arc::new(backend);
-    let offset = if architecture.norm_unit_offset { 0.0 } else { 1.0 };
+    let offset = if architecture.final_norm.unit_offset { 0.0 } else { 1.0 };
     let weights = |name: &str, shape: &[usize]| {
         let len = shape.iter().product();
         let values: Vec<f32> = if name.contains("norm") {

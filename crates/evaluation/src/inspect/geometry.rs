@@ -21,7 +21,7 @@ pub(super) fn of_layers(
     threads: usize,
     reporter: &dyn Reporter,
 ) -> Result<Updates, Failure> {
-    let layers = model.architecture().layers;
+    let layers = model.architecture().layers.len();
     reporter.note("comparing the update with the weights");
     let counter = reporter.count("weights", delta.layers.len());
     let of_layer = |layer: usize| {
@@ -31,7 +31,7 @@ pub(super) fn of_layers(
             let weight = model.tensor(&format!("{name}.weight"), &product.shape())?;
             let (a, b) = (Matrix::new(product.shape()[1], product.a()), Matrix::new(product.rank(), product.b()));
             let geometry = Geometry::new(product.scaling(), &a, &b, |row, out| weight.decode(row, 0, out));
-            found.insert(projection.name().to_owned(), geometry);
+            found.insert(projection.to_owned(), geometry);
             counter.done(1, 0);
         }
         Ok(found)

@@ -45,7 +45,7 @@ impl Prompts {
         pool: &mut Pool<'_>,
     ) -> Result<Measured, Failure> {
         let sequences = self.with_answers(options.positions, pool)?;
-        let per_task = (MOST_VALUES / (2 * model.layers * model.intermediate_size)).clamp(1, PER_TASK);
+        let per_task = (MOST_VALUES / (2 * model.inner_widths().iter().sum::<usize>())).clamp(1, PER_TASK);
         let trace = |part: &[Sequence]| InferenceTask::new(true, Kind::Trace(TraceTask { sequences: part.to_vec() }));
         let traces = joined(pool.results("activations", sequences.chunks(per_task).map(trace).collect())?)?;
 

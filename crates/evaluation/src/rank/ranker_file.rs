@@ -79,7 +79,7 @@ pub(super) fn read(named: &Path, model: &Model<'_>) -> Result<(Description, Scor
             return Err(unusable(format!("the ranker is for another {what} ({trained:.12}, not {here:.12})")));
         }
     }
-    if layer >= architecture.layers || !is_width(width) {
+    if layer >= architecture.layers.len() || !is_width(width) {
         return Err(unusable(format!("no ranker of this model has layer {layer} and width {width}")));
     }
     let scorers = Scorers::from_tensors(architecture.hidden_size, width, |name| {

@@ -23,7 +23,7 @@ const HOLD_OUT_EVERY: usize = 4;
 /// When the model has no such layer, or no list has both a right and a wrong answer.
 pub fn train(of: &ModelOptions, options: &TrainOptions, context: Context<'_>) -> Result<Report, Failure> {
     let model = Model::open(of, context)?;
-    let layers = model.base.architecture().layers;
+    let layers = model.base.architecture().layers.len();
     let layer = options.layer.unwrap_or(default_layer(layers));
     if layer >= layers {
         return Err(Failure::new(ErrorCode::Usage, format!("--layer {layer}: choose one from 0 to {}", layers - 1)));

@@ -27,7 +27,7 @@ fn the_model_of_the_first_example_is_downloaded() {
     let model = model.unwrap();
     // https://huggingface.co/HuggingFaceTB/SmolLM2-135M-Instruct/blob/main/config.json
     let architecture = model.architecture();
-    assert_eq!((architecture.layers, architecture.hidden_size, architecture.vocab_size), (30, 576, 49152));
+    assert_eq!((architecture.layers.len(), architecture.hidden_size, architecture.vocab_size), (30, 576, 49152));
     let (_, norm) = (model.tensor("model.norm.weight", &[576]).unwrap(), model.sha256().unwrap());
     assert_eq!(norm.len(), 64);
     assert_eq!(model.tokenizer().unwrap().encode("<|im_start|>", false).unwrap().get_ids(), [1]);

@@ -2,12 +2,20 @@
 #![expect(clippy::unwrap_used, reason = "tests fail by panicking")]
 
 use super::AdapterShapes;
-use ballast_basemodel::Architecture;
+use ballast_basemodel::{Architecture, Hyperparameters};
 use safetensors::tensor::{Dtype, TensorView};
 
 /// A decoder small enough for tests of everything around it.
 pub fn architecture() -> Architecture {
-    Architecture { hidden_size: 8, intermediate_size: 12, heads: 2, kv_heads: 1, head_dim: 4, ..Architecture::tiny() }
+    Hyperparameters {
+        hidden_size: 8,
+        intermediate_size: 12,
+        heads: 2,
+        kv_heads: 1,
+        head_dim: 4,
+        ..Hyperparameters::tiny()
+    }
+    .describe()
 }
 
 /// An adapter file whose every value is `value`.

@@ -145,11 +145,10 @@ pub(super) mod tests {
     use super::*;
     use crate::checkpoint::{AdapterShapes, LocalStore, MemoryStore, fixtures, newest, take_term};
     use crate::disk::simulated::{Platter, SimulatedDisk};
-    use ballast_basemodel::Projection;
     use std::{path::Path, sync::Arc};
 
     fn shapes() -> AdapterShapes {
-        AdapterShapes::new(&fixtures::architecture(), 2, &[Projection::Q])
+        AdapterShapes::new(&fixtures::architecture(), 2, &["q_proj"])
     }
 
     fn config() -> AdapterConfig {

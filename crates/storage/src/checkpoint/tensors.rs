@@ -1,6 +1,6 @@
 //! Validation of adapter and optimizer files.
 
-use ballast_basemodel::{Architecture, Projection};
+use ballast_basemodel::Architecture;
 use ballast_common::{ErrorCode, Failure};
 use safetensors::{Dtype, SafeTensors, tensor::TensorView};
 use std::collections::BTreeMap;
@@ -17,14 +17,13 @@ pub struct AdapterShapes {
 }
 
 impl AdapterShapes {
-    /// The adapter of this rank on these projections: `lora_A` is `[rank, in]`, `lora_B` is `[out, rank]`.
+    /// The adapter of this rank on the linear layers with these names: `lora_A` is `[rank, in]`, `lora_B` is `[out, rank]`.
     #[must_use]
-    pub fn new(architecture: &Architecture, rank: usize, targets: &[Projection]) -> Self {
+    pub fn new(architecture: &Architecture, rank: usize, targets: &[impl AsRef<str>]) -> Self {
         let mut shapes = BTreeMap::new();
-        for layer in 0..architecture.layers {
-            for target in targets {
-                let (out, input) = architecture.projection_shape(*target);
-                let module = format!("base_model.model.model.layers.{layer}.{}.{}", target.block(), target.name());
+        for linear in architecture.linears() {
+            if targets.iter().any(|target| target.as_ref() == linear.name) {
+                let (module, [out, input]) = (format!("base_model.model.{}", linear.path), linear.shape);
                 shapes.insert(format!("{module}.lora_A.weight"), vec![rank, input]);
                 shapes.insert(format!("{module}.lora_B.weight"), vec![out, rank]);
             }
@@ -138,7 +137,7 @@ mod tests {
     use super::*;
 
     fn shapes() -> AdapterShapes {
-        AdapterShapes::new(&architecture(), 2, &[Projection::Q, Projection::Down])
+        AdapterShapes::new(&architecture(), 2, &["q_proj", "down_proj"])
     }
 
     #[test]

@@ -13,7 +13,6 @@ use crate::{
     },
     ledger::{Ledger, Provenance, SampleSet, StepRecord},
 };
-use ballast_basemodel::Projection;
 use ballast_proto::v1::Generation;
 use ballast_runfile::{Resume, RunFile};
 use std::{
@@ -68,7 +67,7 @@ fn state_sha256(step: u64) -> [u8; 32] {
 }
 
 fn shapes() -> AdapterShapes {
-    AdapterShapes::new(&fixtures::architecture(), 2, &[Projection::Q])
+    AdapterShapes::new(&fixtures::architecture(), 2, &["q_proj"])
 }
 
 fn record() -> RunRecord {

@@ -8,7 +8,7 @@
 
 use anyhow::{Context, Result};
 use ballast_basemodel::{BaseModel, ModelSource};
-use ballast_engine::generate::{Limits, greedy_each};
+use ballast_engine::generate::{Settings, generate_each};
 use ballast_engine::lora::Adapter;
 use ballast_engine::model::{Batch, Decoder, Pass, Rows};
 use ballast_engine::peft;
@@ -71,10 +71,10 @@ fn main() -> Result<()> {
         (name, Dtype::I64, vec![ids.len()], bytes)
     };
     let stop_ids = model.stop_ids();
-    let limits = Limits { max_new_tokens: arguments.answer_tokens, stop_ids: &stop_ids };
+    let settings = Settings { max_new_tokens: arguments.answer_tokens, stop_ids: &stop_ids, sampling: None };
     let prompts = prompts(&arguments, &model)?;
     let texts: Vec<&[u32]> = prompts.iter().map(Vec::as_slice).collect();
-    let answers = greedy_each(&decoder, adapter.as_ref(), &texts, limits, &Progress::new())?;
+    let answers = generate_each(&decoder, adapter.as_ref(), &texts, settings, &Progress::new())?;
     let mut tensors = Vec::new();
     for (number, (ids, answer)) in prompts.iter().zip(&answers).enumerate() {
         let logits = last_logits(&decoder, adapter.as_ref(), ids)?;

@@ -1,6 +1,6 @@
 //! The run that every simulated cluster trains.
 
-use ballast_basemodel::{Architecture, Projection, StoredWeights};
+use ballast_basemodel::{Architecture, StoredWeights};
 use ballast_coordinator::security::Security;
 use ballast_coordinator::server::{Binary, Limits, ModelInfo, RunData, StartOptions};
 use ballast_proto::v1::{Sequence, TokenRange};
@@ -37,7 +37,7 @@ fn sequence(sample: u64) -> Sequence {
 
 /// Names and shapes of the adapter's tensors.
 pub(crate) fn shapes() -> AdapterShapes {
-    AdapterShapes::new(&Architecture::tiny(), RANK, &[Projection::Q])
+    AdapterShapes::new(&Architecture::tiny(), RANK, &["q_proj"])
 }
 
 /// Build of coordinator and workers.

@@ -4,7 +4,7 @@ use super::families;
 use super::models::{decoder, parameters};
 use crate::support::sample;
 use ballast_basemodel::ModelSource;
-use ballast_engine::generate::{Limits, greedy};
+use ballast_engine::generate::{Settings, generate_each};
 use ballast_engine::lora::{Adapter, LoraLayout};
 use ballast_engine::model::Decoder;
 use ballast_engine::progress::Progress;
@@ -28,8 +28,10 @@ fn logits<B: Backend>(decoder: &Decoder<B>, layout: &LoraLayout, pieces: &[&[u32
     let parameters = decoder.backend().upload_reals(&parameters(layout)).unwrap();
     let adapter = Adapter { layout, parameters: &parameters, dropout: None };
     let mut cache = decoder.cache(pieces.iter().map(|piece| piece.len()).sum()).unwrap();
-    let mut next = |ids: &&[u32]| decoder.continue_sequence(ids, &mut cache, Some(&adapter), &Progress::new()).unwrap();
-    pieces.iter().map(&mut next).collect()
+    let (caches, progress) = (&mut [&mut cache], Progress::new());
+    let first = decoder.begin_sequences(&pieces[..1], 0, caches, Some(&adapter), &progress).unwrap();
+    let next = |ids: &&[u32]| decoder.continue_sequences(ids, caches, Some(&adapter), &progress).unwrap();
+    [first].into_iter().chain(pieces[1..].iter().map(next)).collect()
 }
 
 #[test]
@@ -38,7 +40,7 @@ fn logits_are_those_of_the_cpu() {
         let architecture = family.layers(2);
         let layout = LoraLayout::new(&architecture, &family.lora(0.0)).unwrap();
         let ids = sample(5, 41, 1, architecture.vocab_size).token_ids;
-        let pieces = [&ids[..33], &ids[33..34], &ids[34..35], &ids[35..]];
+        let pieces: Vec<&[u32]> = [&ids[..33]].into_iter().chain(ids[33..].chunks(1)).collect();
         let want = logits(&decoder(&cpu(), &architecture), &layout, &pieces);
         let got = logits(&decoder(&cuda(), &architecture), &layout, &pieces);
         for (piece, (got, want)) in got.iter().zip(&want).enumerate() {
@@ -57,8 +59,8 @@ fn greedy_tokens_are_those_of_the_cpu() {
     let model = ModelSource::parse(source.to_str().unwrap(), None).unwrap().fetch().unwrap();
     let (on_cpu, on_cuda) = (Decoder::load(&cpu(), &model).unwrap(), Decoder::load(&cuda(), &model).unwrap());
     let prompt = sample(1, 9, 1, model.architecture().vocab_size).token_ids;
-    let (limits, progress) = (Limits { max_new_tokens: 24, stop_ids: &[] }, Progress::new());
-    let want = greedy(&on_cpu, None, &prompt, limits, &progress).unwrap();
-    assert_eq!(greedy(&on_cuda, None, &prompt, limits, &progress).unwrap(), want);
+    let (settings, progress) = (Settings { max_new_tokens: 24, stop_ids: &[], sampling: None }, Progress::new());
+    let want = generate_each(&on_cpu, None, &[&prompt], settings, &progress).unwrap().concat();
+    assert_eq!(generate_each(&on_cuda, None, &[&prompt], settings, &progress).unwrap().concat(), want);
     assert!(want.iter().any(|token| token != &want[0]), "{want:?}");
 }

@@ -1,7 +1,7 @@
 //! A model of every family, small and random, and its adapter.
 
 use crate::support::{ALL_LINEAR, drawn, with_olmo2_norms};
-use ballast_basemodel::{Activation, Architecture, QkNorm};
+use ballast_basemodel::{Activation, Architecture, Hyperparameters, QkNorm};
 use ballast_engine::lora::LoraLayout;
 use ballast_engine::model::Decoder;
 use ballast_kernels::Backend;
@@ -19,8 +19,8 @@ pub(crate) struct Family {
 
 /// What all have in common. Head sizes are those that the CUDA backend has programs for (64, 96, 128, 256), and such as the
 /// fixtures of tests have.
-fn small() -> Architecture {
-    Architecture {
+fn small() -> Hyperparameters {
+    Hyperparameters {
         hidden_size: 96,
         intermediate_size: 136,
         heads: 4,
@@ -28,16 +28,16 @@ fn small() -> Architecture {
         head_dim: 64,
         vocab_size: 151,
         max_positions: 128,
-        ..Architecture::tiny()
+        ..Hyperparameters::tiny()
     }
 }
 
 pub(crate) fn llama() -> Family {
-    Family { name: "llama", architecture: small(), rank: 8 }
+    Family { name: "llama", architecture: small().describe(), rank: 8 }
 }
 
 pub(crate) fn llama_biases() -> Family {
-    let architecture = Architecture {
+    let model = Hyperparameters {
         head_dim: 8,
         hidden_size: 40,
         qkv_bias: true,
@@ -46,49 +46,27 @@ pub(crate) fn llama_biases() -> Family {
         tied_embeddings: true,
         ..small()
     };
-    Family { name: "llama, biases, tied", architecture, rank: 5 }
+    Family { name: "llama, biases, tied", architecture: model.describe(), rank: 5 }
 }
 
 pub(crate) fn mistral_window() -> Family {
-    let architecture = Architecture {
-        family: "mistral".into(),
-        head_dim: 128,
-        heads: 2,
-        kv_heads: 1,
-        sliding_window: Some(23),
-        ..small()
-    };
-    Family { name: "mistral, window", architecture, rank: 4 }
+    let model = Hyperparameters { head_dim: 128, heads: 2, kv_heads: 1, sliding_window: Some(23), ..small() };
+    Family { name: "mistral, window", architecture: model.describe(), rank: 4 }
 }
 
 pub(crate) fn qwen2() -> Family {
-    let architecture = Architecture {
-        family: "qwen2".into(),
-        head_dim: 12,
-        hidden_size: 56,
-        qkv_bias: true,
-        tied_embeddings: true,
-        ..small()
-    };
-    Family { name: "qwen2", architecture, rank: 3 }
+    let model = Hyperparameters { head_dim: 12, hidden_size: 56, qkv_bias: true, tied_embeddings: true, ..small() };
+    Family { name: "qwen2", architecture: model.describe(), rank: 3 }
 }
 
 /// A rank beyond what the narrow kernels of the low-rank path take.
 pub(crate) fn qwen3() -> Family {
-    let architecture = Architecture {
-        family: "qwen3".into(),
-        head_dim: 96,
-        heads: 2,
-        kv_heads: 1,
-        qk_norm: Some(QkNorm::Head),
-        ..small()
-    };
-    Family { name: "qwen3", architecture, rank: 17 }
+    let model = Hyperparameters { head_dim: 96, heads: 2, kv_heads: 1, qk_norm: Some(QkNorm::Head), ..small() };
+    Family { name: "qwen3", architecture: model.describe(), rank: 17 }
 }
 
 pub(crate) fn gemma() -> Family {
-    let architecture = Architecture {
-        family: "gemma".into(),
+    let model = Hyperparameters {
         head_dim: 256,
         heads: 2,
         kv_heads: 1,
@@ -99,18 +77,21 @@ pub(crate) fn gemma() -> Family {
         tied_embeddings: true,
         ..small()
     };
-    Family { name: "gemma", architecture, rank: 4 }
+    Family { name: "gemma", architecture: model.describe(), rank: 4 }
 }
 
 pub(crate) fn olmo2() -> Family {
-    let architecture = Architecture { family: "olmo2".into(), ..with_olmo2_norms(&small()) };
-    Family { name: "olmo2", architecture, rank: 6 }
+    let model = with_olmo2_norms(small());
+    Family { name: "olmo2", architecture: model.describe(), rank: 6 }
 }
 
 impl Family {
     /// The architecture at another depth.
     pub(crate) fn layers(&self, layers: usize) -> Architecture {
-        Architecture { layers, ..self.architecture.clone() }
+        Architecture {
+            layers: self.architecture.layers.iter().cycle().take(layers).cloned().collect(),
+            ..self.architecture.clone()
+        }
     }
 
     /// An adapter on all projections.
@@ -132,7 +113,7 @@ pub(crate) fn drawn_decoder<B: Backend>(draw: u32, backend: &Arc<B>, architectur
     let weights = |name: &str, shape: &[usize]| {
         let len = shape.iter().product();
         let (center, bound) = match (name, shape) {
-            (name, _) if name.contains("norm") => (if architecture.norm_unit_offset { 0.0 } else { 1.0 }, 0.3),
+            (name, _) if name.contains("norm") => (if architecture.final_norm.unit_offset { 0.0 } else { 1.0 }, 0.3),
             (name, _) if name.contains("embed") => (0.0, 1.0 / architecture.embedding_scale),
             (_, [_, inp]) => (0.0, (3.0 / *inp as f32).sqrt()),
             _ => (0.0, 0.3),

@@ -1,46 +1,33 @@
 //! Reads the architecture from GGUF metadata, with llama.cpp's key names.
 
-use super::{Activation, Architecture, QkNorm, RotaryScaling};
-use crate::Error;
-use crate::gguf::{Gguf, Metadata};
+use super::{Gguf, Metadata};
+use crate::architecture::check_layer_count;
+use crate::family::llama::LLAMA;
 use crate::tensor::Encoding;
+use crate::{Activation, Architecture, Error, Family, Hyperparameters, Norms, Rotary, RotaryScaling};
 
-/// Properties of a `general.architecture` that its metadata does not contain.
-#[derive(Clone, Copy)]
-struct Traits {
-    /// Whether `attention.sliding_window` applies to all layers.
-    windowed: bool,
-    output_norms: bool,
-    qk_norm: Option<QkNorm>,
-}
-
-const PLAIN: Traits = Traits { windowed: false, output_norms: false, qk_norm: None };
-
-/// All supported values of `general.architecture`.
-const FAMILIES: &[(&str, Traits)] = &[
-    // Includes Mistral.
-    ("llama", Traits { windowed: true, ..PLAIN }),
-    ("qwen2", PLAIN),
-    ("qwen3", Traits { qk_norm: Some(QkNorm::Head), ..PLAIN }),
-    // Includes OLMo 3, whose layers have windows.
-    ("olmo2", Traits { output_norms: true, qk_norm: Some(QkNorm::Projection), ..PLAIN }),
-];
+const WINDOW: &str = "attention.sliding_window";
 
 /// Reads and validates the architecture. `bytes` is the whole file, which is needed for the tensor of rotary factors.
 pub(crate) fn parse(gguf: &Gguf, bytes: &[u8]) -> Result<Architecture, Error> {
     let (metadata, file) = (&gguf.metadata, gguf.metadata.file());
-    let (family, traits) = family(metadata)?;
-    let keys = Keys { metadata, family };
-    refuse_variants(&keys, traits)?;
+    let key = "general.architecture";
+    let named = metadata.text(key)?.ok_or_else(|| missing(metadata, key))?;
+    let readable = || Family::all().filter_map(|family| Some((family, family.gguf.read?)));
+    let (family, implied) = readable()
+        .find(|(family, _)| family.gguf.architecture == named)
+        .ok_or_else(|| Error::model_type(file, named, readable().map(|(family, _)| family.gguf.architecture)))?;
+    let keys = Keys { metadata, family: family.gguf.architecture };
+    refuse_variants(&keys, family)?;
 
     let (hidden_size, heads) = (keys.required_size("embedding_length")?, keys.required_size("attention.head_count")?);
     let has = |tensor: &str| gguf.tensors.contains_key(tensor);
     let epsilon = "attention.layer_norm_rms_epsilon";
-    let architecture = Architecture {
-        family: family.to_owned(),
+    let mut model = implied(Hyperparameters {
+        family,
         hidden_size,
         intermediate_size: keys.required_size("feed_forward_length")?,
-        layers: keys.required_size("block_count")?,
+        layers: check_layer_count(keys.required_size("block_count")?, file)?,
         heads,
         kv_heads: keys.size("attention.head_count_kv")?.unwrap_or(heads),
         head_dim: head_dim(&keys, hidden_size, heads)?,
@@ -48,31 +35,21 @@ pub(crate) fn parse(gguf: &Gguf, bytes: &[u8]) -> Result<Architecture, Error> {
         max_positions: keys.required_size("context_length")?,
         norm_epsilon: keys.number(epsilon)?.ok_or_else(|| keys.missing(epsilon))? as f32,
         norm_unit_offset: false,
-        output_norms: traits.output_norms,
-        qk_norm: traits.qk_norm,
-        rope_theta: keys.number("rope.freq_base")?.unwrap_or(10_000.0),
-        rope_scaling: RotaryScaling::Default,
-        sliding_window: keys.size("attention.sliding_window")?,
+        norms: Norms::Before,
+        qk_norm: None,
+        rotary: Rotary { theta: keys.number("rope.freq_base")?.unwrap_or(10_000.0), scaling: RotaryScaling::Default },
+        sliding_window: keys.size(WINDOW)?,
         activation: Activation::Silu,
         embedding_scale: 1.0,
         qkv_bias: has("blk.0.attn_q.bias"),
         output_bias: has("blk.0.attn_output.bias"),
         mlp_bias: has("blk.0.ffn_gate.bias"),
         tied_embeddings: !has("output.weight"),
-    };
-    architecture.validate(file)?;
-    let rope_scaling = rotary_scaling(gguf, bytes, &keys, &architecture)?;
-    let architecture = Architecture { rope_scaling, ..architecture };
-    architecture.validate(file)?;
-    Ok(architecture)
-}
-
-/// The model family that the metadata names.
-fn family(metadata: &Metadata) -> Result<(&'static str, Traits), Error> {
-    let key = "general.architecture";
-    let named = metadata.text(key)?.ok_or_else(|| missing(metadata, key))?;
-    let supported = FAMILIES.iter().copied().find(|(family, _)| *family == named);
-    supported.ok_or_else(|| Error::model_type(metadata.file(), named, FAMILIES.iter().map(|(family, _)| *family)))
+    });
+    // The scaling is derived from sizes, which must be valid for that.
+    model.describe().checked(file)?;
+    model.rotary.scaling = rotary_scaling(gguf, bytes, &keys, &model)?;
+    model.describe().checked(file)
 }
 
 fn missing(metadata: &Metadata, key: &str) -> Error {
@@ -111,11 +88,12 @@ impl Keys<'_> {
     }
 }
 
-fn refuse_variants(keys: &Keys<'_>, traits: Traits) -> Result<(), Error> {
+fn refuse_variants(keys: &Keys<'_>, family: &Family) -> Result<(), Error> {
     if let Some(experts) = keys.size("expert_count")?.filter(|&n| n > 0) {
         return Err(keys.unsupported(format!("a mixture of {experts} experts")));
     }
-    let window = (!traits.windowed).then_some("attention.sliding_window");
+    // Only in `llama`, which includes Mistral, does a window mean that all layers have it.
+    let window = (family != &LLAMA).then_some(WINDOW);
     let known = ["logit_scale", "residual_scale", "embedding_scale", "attention.scale"].into_iter().chain(window);
     match known.map(|name| keys.key(name)).find(|key| keys.metadata.contains(key)) {
         Some(key) => Err(keys.unsupported(format!("metadata key {key}"))),
@@ -149,12 +127,7 @@ fn vocab_size(gguf: &Gguf) -> Result<usize, Error> {
     }
 }
 
-fn rotary_scaling(
-    gguf: &Gguf,
-    bytes: &[u8],
-    keys: &Keys<'_>,
-    architecture: &Architecture,
-) -> Result<RotaryScaling, Error> {
+fn rotary_scaling(gguf: &Gguf, bytes: &[u8], keys: &Keys<'_>, model: &Hyperparameters) -> Result<RotaryScaling, Error> {
     let file = gguf.metadata.file();
     let factor = match keys.number("rope.scaling.factor")? {
         Some(factor) => Some(factor),
@@ -167,7 +140,7 @@ fn rotary_scaling(
     match (kind, factor, tensor) {
         ("none", _, None) => Ok(RotaryScaling::Default),
         ("none", _, Some(tensor)) => {
-            if tensor.encoding != Encoding::F32 || tensor.shape != [architecture.head_dim / 2] {
+            if tensor.encoding != Encoding::F32 || tensor.shape != [model.head_dim / 2] {
                 return Err(keys.unsupported("the form of tensor rope_freqs.weight"));
             }
             let stored = bytes.get(tensor.range.clone());
@@ -175,7 +148,7 @@ fn rotary_scaling(
                 stored.ok_or_else(|| Error::malformed(file, "tensor rope_freqs.weight lies beyond its end"))?;
             let factors: Vec<f32> = stored.as_chunks().0.iter().copied().map(f32::from_le_bytes).collect();
             let original = keys.size("rope.scaling.original_context_length")?.unwrap_or(8192);
-            derive_llama3(&factors, architecture.rope_theta, original)
+            derive_llama3(&factors, model.rotary.theta, original)
                 .ok_or_else(|| keys.unsupported("tensor rope_freqs.weight with other factors than Llama 3's"))
         }
         ("linear", Some(factor), None) => Ok(RotaryScaling::Linear { factor }),
@@ -205,7 +178,7 @@ fn derive_llama3(divisors: &[f32], theta: f64, original_max_positions: usize) ->
 }
 
 /// What [`RotaryScaling::Llama3`] divides each of `count` frequencies by.
-pub(crate) fn llama3_divisors(
+pub(super) fn llama3_divisors(
     count: usize,
     theta: f64,
     factor: f64,

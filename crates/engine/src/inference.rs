@@ -1,16 +1,13 @@
 //! Computes tasks with a base model and an optional adapter, without a run.
 
-mod inspection;
-mod task;
-
 use crate::device::{self, Device};
-use crate::evaluate::malformed;
 use crate::local::{LocalOverrides, base_model, start_threads};
 use crate::lora::{Adapter, LoraLayout};
 use crate::model::Decoder;
 use crate::progress::Progress;
+use crate::tasks::Model;
 use crate::{WorkerError, peft};
-use ballast_basemodel::{Architecture, BaseModel, Projection};
+use ballast_basemodel::{Architecture, BaseModel};
 use ballast_kernels::cpu::CpuBackend;
 use ballast_kernels::{Backend, Storage};
 use ballast_proto::v1::{Dtype, InferenceResult, InferenceTask, NumericsFingerprint, RunSpec};
@@ -63,7 +60,7 @@ pub fn load_for_run(
     let layout = settings.lora.as_ref().map(|lora| LoraLayout::new(model.architecture(), lora)).transpose()?;
     let (found, needed) = (parameters.len(), layout.as_ref().map_or(0, LoraLayout::parameters));
     if found != needed {
-        return Err(malformed(format!("its adapter has {found} parameters, the base model needs {needed}")));
+        return Err(WorkerError::task(format!("its adapter has {found} parameters, the base model needs {needed}")));
     }
     let device = overrides.device.unwrap_or_else(|| Device::of_run(settings.device()));
     // All workers may be on this machine.
@@ -97,11 +94,7 @@ const PLENTY: usize = 3;
 
 /// Size of all linear layers in f32.
 fn bytes(architecture: &Architecture) -> usize {
-    let size = |projection| {
-        let (out, inp) = architecture.projection_shape(projection);
-        out * inp
-    };
-    let layers = architecture.layers * Projection::ALL.into_iter().map(size).sum::<usize>();
+    let layers: usize = architecture.linears().iter().map(|linear| linear.shape[0] * linear.shape[1]).sum();
     size_of::<f32>() * (layers + architecture.vocab_size * architecture.hidden_size)
 }
 
@@ -149,11 +142,10 @@ impl<B: Backend> Models for Loaded<B> {
         let adapter = match &self.adapter {
             _ if !task.tuned => None,
             Some((layout, parameters)) => Some(Adapter { layout, parameters, dropout: None }),
-            None => return Err(malformed("it is for the tuned model, and there is no adapter".into())),
+            None => return Err(WorkerError::task("it is for the tuned model, and there is no adapter")),
         };
-        let kind = task.kind.as_ref().ok_or_else(|| malformed("it is empty".into()))?;
-        task::Model { decoder: &self.decoder, adapter: adapter.as_ref(), stop_ids: &self.stop_ids, progress }
-            .compute(kind)
+        let kind = task.kind.as_ref().ok_or_else(|| WorkerError::task("it is empty"))?;
+        Model { decoder: &self.decoder, adapter, progress }.compute(kind, &self.stop_ids)
     }
 
     fn numerics(&self) -> Result<NumericsFingerprint, WorkerError> {

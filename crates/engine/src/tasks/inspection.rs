@@ -1,29 +1,27 @@
 //! The tasks that look inside the tuned model.
 
-use super::task::Model;
+use super::Model;
+use super::scores::log_odds;
 use crate::WorkerError;
-use crate::evaluate::malformed;
 use crate::lora::Adapter;
-use crate::measure::log_odds;
-use crate::model::{Batch, Pass, Rows};
-use crate::packed::{Packed, Prefix};
+use crate::model::{Batch, Rows};
+use crate::packed::Prefix;
 use ballast_kernels::Backend;
 use ballast_proto::scored_tokens;
 use ballast_proto::v1::{OpeningTask, Sequence, TokenRange, TraceTask};
 
 impl<B: Backend> Model<'_, B> {
     pub(super) fn trace(&self, task: &TraceTask) -> Result<Vec<Vec<f32>>, WorkerError> {
-        let (adapter, progress) = (self.inspected()?, self.progress);
-        let (batch, rows) = self.upload(&task.sequences)?;
+        let adapter = self.tuned()?;
+        let (batch, rows) = self.upload_answered(&task.sequences)?;
         let counts: Vec<usize> = task.sequences.iter().map(scored_tokens).collect();
-        let width = self.decoder.architecture().intermediate_size;
         let (mut base, mut tuned, mut effects) = (Vec::new(), Vec::new(), Vec::new());
-        self.decoder.trace(&Pass { batch: &batch, adapter: None, progress }, &rows, Some(adapter), |layer| {
-            base.push(means(&layer.activations, width, &counts));
+        self.decoder.trace(&self.base().pass(&batch), &rows, Some(adapter), &mut |layer| {
+            base.push(means(&layer.activations, layer.width, &counts));
             effects.push(means(&layer.effects, 1, &counts));
         })?;
-        self.decoder.trace(&Pass { batch: &batch, adapter: Some(adapter), progress }, &rows, None, |layer| {
-            tuned.push(means(&layer.activations, width, &counts));
+        self.decoder.trace(&self.pass(&batch), &rows, None, &mut |layer| {
+            tuned.push(means(&layer.activations, layer.width, &counts));
         })?;
         Ok(base
             .into_iter()
@@ -34,7 +32,7 @@ impl<B: Backend> Model<'_, B> {
     }
 
     pub(super) fn opening(&self, task: &OpeningTask) -> Result<Vec<Vec<f32>>, WorkerError> {
-        let adapter = self.inspected()?;
+        let adapter = self.tuned()?;
         let layout = adapter.layout.scaled(task.strength);
         let scaled = Adapter { layout: &layout, parameters: adapter.parameters, dropout: None };
         // Only the logits before the answer's token are read, so any token will do.
@@ -43,8 +41,9 @@ impl<B: Backend> Model<'_, B> {
             let (token_ids, loss) = ([&prompt.ids[..], &[0]].concat(), vec![TokenRange { start, end: start + 1 }]);
             Sequence { token_ids, loss, ..Sequence::default() }
         });
-        let (batch, rows) = self.upload(&sequences.collect::<Vec<_>>())?;
-        let pass = Pass { batch: &batch, adapter: (task.strength != 0.0).then_some(&scaled), progress: self.progress };
+        let (batch, rows) = self.upload_answered(&sequences.collect::<Vec<_>>())?;
+        let model = Model { adapter: (task.strength != 0.0).then_some(scaled), ..*self };
+        let pass = model.pass(&batch);
         let hidden = match task.without_each_layer {
             true => self.decoder.hidden_without_each_layer(&pass, &rows)?,
             false => vec![self.decoder.hidden(&pass, &rows)?],
@@ -61,18 +60,12 @@ impl<B: Backend> Model<'_, B> {
         of_each.collect()
     }
 
-    fn inspected(&self) -> Result<&Adapter<'_, B>, WorkerError> {
-        self.adapter.ok_or_else(|| malformed("it needs the tuned model".into()))
-    }
-
-    /// The tokens, and the rows that predict a loss token.
-    fn upload(&self, sequences: &[Sequence]) -> Result<(Batch<B>, Rows<B>), WorkerError> {
+    /// [`Model::upload`] of sequences that must all have an answer.
+    fn upload_answered(&self, sequences: &[Sequence]) -> Result<(Batch<B>, Rows<B>), WorkerError> {
         if sequences.is_empty() || sequences.iter().any(|sequence| scored_tokens(sequence) == 0) {
-            return Err(malformed("it needs sequences with a prompt and an answer".into()));
+            return Err(WorkerError::task("it needs sequences with a prompt and an answer"));
         }
-        let backend = &**self.decoder.backend();
-        let packed = Packed::new(sequences, self.decoder.architecture(), Prefix::on(backend)).map_err(malformed)?;
-        Ok((Batch::new(backend, &packed.ids, &packed.layout)?, Rows::new(backend, &packed.rows, &packed.layout)?))
+        self.upload(&self.pack(sequences, Prefix::on(self.decoder))?)
     }
 }
 
