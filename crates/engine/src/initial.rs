@@ -2,7 +2,9 @@
 
 use crate::WorkerError;
 use crate::lora::LoraLayout;
-use crate::peft::{self, CONFIG, Config};
+use crate::peft;
+use ballast_adapter::ADAPTER_CONFIG;
+use ballast_adapter::settings::Config;
 use ballast_basemodel::{Architecture, LINEAR_NAMES};
 use ballast_common::Failure;
 use ballast_kernels::Backend;
@@ -34,7 +36,7 @@ impl InitialAdapter {
     /// Those of [`peft::read`].
     pub fn read(directory: &Path, architecture: &Architecture) -> Result<Self, Failure> {
         let (layout, parameters) = peft::read(directory, architecture)?;
-        let config = Config::read(&directory.join(CONFIG), &[])?;
+        let config = Config::read(&directory.join(ADAPTER_CONFIG), &[])?;
         let is_adapted = |name: &String| layout.tensors().iter().any(|tensor| tensor.name.contains(name));
         Ok(Self {
             rank: config.r,

@@ -1,4 +1,4 @@
-//! What a worker computes: training, inference, and arithmetic on adapters. It does not speak to the coordinator.
+//! What a worker computes: training and inference. It does not speak to the coordinator.
 //!
 //! [`trainer::Trainer`] is the step loop. It runs a [`model::Decoder`] on a [`ballast_kernels::Backend`], sums gradients as integers
 //! ([`exact`]) over a [`collective::Collective`], and applies AdamW. [`training`] and [`inference`] hide the backend from
@@ -6,7 +6,6 @@
 #![forbid(unsafe_code)]
 
 pub mod collective;
-pub mod delta;
 mod device;
 mod error;
 pub mod exact;

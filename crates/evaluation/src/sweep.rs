@@ -2,8 +2,8 @@
 
 use crate::evaluate::{Evaluation, Options};
 use crate::files::WriteAdapter;
+use ballast_adapter::{Delta, Saved};
 use ballast_common::Failure;
-use ballast_engine::delta::{self, Delta, Saved};
 use ballast_launch::run_directory::adapter_with_warning;
 use ballast_launch::{Context, Target};
 use ballast_safety::{prompts::Expect, utility::Utility};
@@ -42,7 +42,7 @@ pub struct Swept {
 pub fn run(sweep: &Sweep<'_>, write_adapter: WriteAdapter, context: Context<'_>) -> Result<Swept, Failure> {
     let reporter = context.reporter;
     let source = adapter_with_warning(sweep.adapter, reporter)?;
-    let saved = delta::read(&source)?;
+    let saved = ballast_adapter::read(&source)?;
     let target = Target::of_adapter(&source, sweep.model)?;
     let mut strengths = sweep.strengths.to_vec();
     strengths.sort_by(f64::total_cmp);

@@ -4,8 +4,8 @@ use super::out_directory::OutDirectory;
 use super::{peft_directory, read};
 use crate::args::{MergeArgs, SameModelArgs, ScaleArgs, SubtractArgs};
 use crate::screen::Screen;
+use ballast_adapter::{Delta, Saved};
 use ballast_common::{ErrorCode, Failure};
-use ballast_engine::delta::{Delta, Saved};
 use ballast_launch::run_directory::TrainedWith;
 use std::path::{Path, PathBuf};
 

@@ -12,8 +12,8 @@ mod to_gguf;
 use crate::args::AdapterCommand;
 use crate::failure::failure;
 use crate::screen::Screen;
+use ballast_adapter::Saved;
 use ballast_common::{Failure, exit};
-use ballast_engine::delta::{self, Saved};
 use ballast_launch::run_directory::adapter_with_warning;
 use std::path::{Path, PathBuf};
 
@@ -38,5 +38,5 @@ pub(super) fn write_variant(saved: &Saved, source: &Path, directory: &Path) -> R
 /// Reads the adapter of a run, a checkpoint or a directory. Also returns its directory.
 fn read(named: &Path, screen: &Screen) -> anyhow::Result<(Saved, PathBuf)> {
     let directory = adapter_with_warning(named, screen)?;
-    Ok((delta::read(&directory)?, directory))
+    Ok((ballast_adapter::read(&directory)?, directory))
 }

@@ -3,8 +3,8 @@
 use super::out_directory::OutDirectory;
 use crate::args::LogFormat;
 use crate::screen::{self, Screen};
+use ballast_adapter::Saved;
 use ballast_common::{ErrorCode, Failure, json};
-use ballast_engine::delta::Saved;
 use ballast_launch::run_directory::TrainedWith;
 use ballast_storage::checkpoint::{ADAPTER_CONFIG, ADAPTER_MODEL, AdapterConfig};
 use serde_json::json;

@@ -6,9 +6,9 @@ use super::read;
 use crate::args::{LogFormat, ToGgufArgs};
 use crate::failure::coded;
 use crate::screen::{self, Screen, bars};
+use ballast_adapter::Delta;
 use ballast_basemodel::{AdaptedLayer, BaseModel, GgufModel, GgufType, write_adapter};
 use ballast_common::{ErrorCode, Failure};
-use ballast_engine::delta::Delta;
 use ballast_launch::{Target, open_model};
 use serde_json::json;
 

@@ -1,8 +1,8 @@
 //! Compares the update of each projection with its weight.
 
+use ballast_adapter::{Delta, place};
 use ballast_basemodel::BaseModel;
 use ballast_common::{ErrorCode, Failure};
-use ballast_engine::delta::{Delta, place};
 use ballast_launch::Reporter;
 use ballast_representation::Matrix;
 use ballast_representation::geometry::Geometry;

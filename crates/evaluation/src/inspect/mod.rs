@@ -14,7 +14,6 @@ use crate::subject;
 use ballast_basemodel::BaseModel;
 use ballast_common::{ErrorCode, Failure};
 use ballast_data::{ModelText, Prompter};
-use ballast_engine::delta;
 use ballast_launch::tasks::{Compute, Pool};
 use ballast_launch::{Context, Target, open_model};
 use ballast_representation::separation::FEWEST;
@@ -79,7 +78,7 @@ pub fn run(
         let message = format!("{} has no adapter to inspect: name a run, a checkpoint or an adapter", options.target);
         return Err(Failure::new(ErrorCode::AdapterUnusable, message));
     };
-    let saved = delta::read(adapter)?;
+    let saved = ballast_adapter::read(adapter)?;
     let (inspected, others) = split(prompt_kinds::read(&options.prompts, &target)?, options)?;
     let sets = prompt_kinds::sets(inspected);
     let model = open_model(&target.model, target.revision.as_deref(), reporter)?;

@@ -1,10 +1,9 @@
 //! Writes the trained adapter as a PEFT directory.
 
 use super::{
+    ADAPTER_CONFIG, ADAPTER_MODEL, AdapterConfig,
     load::Checkpoint,
     manifest::sha256_hex,
-    peft::{ADAPTER_CONFIG, AdapterConfig},
-    save::ADAPTER_MODEL,
     store::{Store, StoreError},
     tensors::AVERAGE,
 };

@@ -1,10 +1,10 @@
 //! Loads the newest intact checkpoint.
 
 use super::{
-    AdapterShapes,
+    ADAPTER_MODEL, AdapterShapes,
     directories::complete_directories,
     manifest::{Manifest, Unverified},
-    save::{ADAPTER_MODEL, OPTIMIZER, OPTIMIZER_PATH, STATE, StateRecord},
+    save::{OPTIMIZER, OPTIMIZER_PATH, STATE, StateRecord},
     store::Store,
     validate_adapter, validate_optimizer,
 };

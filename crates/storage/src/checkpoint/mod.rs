@@ -26,7 +26,6 @@ mod manifest;
 mod memory;
 mod numerics;
 mod open;
-mod peft;
 #[cfg(feature = "remote-stores")]
 mod remote;
 mod save;
@@ -35,6 +34,7 @@ mod tensors;
 mod term;
 
 pub use adapter::{AVERAGED_ADAPTER, FinalAdapter, publish_adapter, publish_average};
+pub use ballast_adapter::{ADAPTER_CONFIG, ADAPTER_MODEL, AdapterConfig};
 pub use directories::{complete, newest_directory, newest_step};
 pub use identity::{Identity, RUN_FILE, RunRecord, admit};
 #[cfg(any(test, feature = "simulation"))]
@@ -45,10 +45,9 @@ pub use manifest::{FileEntry, MANIFEST, Manifest, Unverified, sha256_hex};
 pub use memory::MemoryStore;
 pub use numerics::Numerics;
 pub use open::open_store;
-pub use peft::{ADAPTER_CONFIG, AdapterConfig};
 #[cfg(feature = "remote-stores")]
 pub use remote::RemoteStore;
-pub use save::{ADAPTER_MODEL, OPTIMIZER, STATE, SaveRequest, StateRecord, retain, save};
+pub use save::{OPTIMIZER, STATE, SaveRequest, StateRecord, retain, save};
 pub use store::{Store, StoreError, locate};
 pub use tensors::{AdapterShapes, validate_adapter, validate_optimizer};
 pub use term::{check_ledger_matches, check_store_is_current, fence, take_term};

@@ -1,9 +1,9 @@
 //! Writes checkpoints and deletes old ones.
 
 use super::{
+    ADAPTER_CONFIG, ADAPTER_MODEL, AdapterConfig,
     directories::{directories, directory, is_complete, parse_directory},
     manifest::{FileEntry, MANIFEST, Manifest},
-    peft::{ADAPTER_CONFIG, AdapterConfig},
     store::{Store, StoreError},
     term::fence,
 };
@@ -12,8 +12,6 @@ use ballast_common::{ErrorCode, Failure, fault};
 use ballast_proto::v1::Generation;
 use serde::{Deserialize, Serialize};
 
-/// Adapter weights, named as in PEFT.
-pub const ADAPTER_MODEL: &str = "adapter_model.safetensors";
 /// Optimizer moments and fixed-point exponents, as workers send and receive them.
 pub const OPTIMIZER: &str = "optimizer.safetensors";
 /// Path of the optimizer file in a checkpoint. It has its own directory because some programs load every

@@ -3,7 +3,9 @@
 use ballast_common::json;
 use serde_json::{Value, json};
 
-/// Name of the file in an adapter directory.
+/// Name of the file with the tensors in an adapter directory.
+pub const ADAPTER_MODEL: &str = "adapter_model.safetensors";
+/// Name of the file with its configuration.
 pub const ADAPTER_CONFIG: &str = "adapter_config.json";
 
 /// The properties of an adapter that its tensors do not have.

@@ -50,18 +50,18 @@ impl LowRank {
     }
 
     /// The product times a factor.
-    pub(super) fn scaled(&self, factor: f64) -> Self {
+    pub(crate) fn scaled(&self, factor: f64) -> Self {
         Self { scaling: self.scaling * factor, ..self.clone() }
     }
 
     /// The same product with another B.
-    pub(super) fn with_b(&self, b: Vec<f32>) -> Self {
+    pub(crate) fn with_b(&self, b: Vec<f32>) -> Self {
         Self { b, ..self.clone() }
     }
 
     /// The weighted sum of products of one shape, as a product of this rank, which must not be less than their ranks together. Weights and
     /// scalings are multiplied into B, whose values are rounded once. `None` when one becomes infinite.
-    pub(super) fn sum(rank: usize, parts: &[(f64, &Self)]) -> Option<Self> {
+    pub(crate) fn sum(rank: usize, parts: &[(f64, &Self)]) -> Option<Self> {
         let [outputs, inputs] = parts.first()?.1.shape();
         let mut a: Vec<f32> = parts.iter().flat_map(|(_, part)| part.a.iter().copied()).collect();
         a.resize(rank * inputs, 0.0);
@@ -93,7 +93,7 @@ impl LowRank {
 
     /// The whole product.
     #[cfg(test)]
-    pub(super) fn product(&self) -> Vec<f32> {
+    pub(crate) fn product(&self) -> Vec<f32> {
         let [rows, columns] = self.shape();
         let mut product = vec![0.0; rows * columns];
         let mut scratch = vec![0.0; columns];

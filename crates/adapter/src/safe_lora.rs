@@ -5,7 +5,7 @@
 //!
 //! `P` has the square of the layer's width, so it is never formed: `P·B = V·(Vᵀ·B) / ‖V‖`.
 
-use super::LowRank;
+use crate::LowRank;
 use rayon::prelude::*;
 
 /// Columns of `V` per thread.

@@ -1,7 +1,8 @@
 //! Reads adapters in PEFT's format, of any trainer, without their base model.
 
-use super::{Delta, LowRank, PREFIX};
-use crate::peft::{CONFIG, Config, WEIGHTS, unusable, values};
+use crate::delta::PREFIX;
+use crate::settings::{Config, unusable, values};
+use crate::{ADAPTER_CONFIG, ADAPTER_MODEL, Delta, LowRank};
 use ballast_common::Failure;
 use regex::Regex;
 use safetensors::SafeTensors;
@@ -32,11 +33,11 @@ pub struct Saved {
 /// # Errors
 /// [`ballast_common::ErrorCode::AdapterUnusable`], naming the file, when it cannot be read or is more than LoRA on linear layers.
 pub fn read(directory: &Path) -> Result<Saved, Failure> {
-    let path = directory.join(CONFIG);
+    let path = directory.join(ADAPTER_CONFIG);
     let config = Config::read(&path, &[PATTERNS[0], PATTERNS[1], SOME_LAYERS])?;
     let [ranks, alphas] = PATTERNS.map(|name| Patterns::of(config.others.get(name), name));
     let (ranks, alphas) = ranks.and_then(|ranks| Ok((ranks, alphas?))).map_err(|reason| unusable(&path, &reason))?;
-    let weights = directory.join(WEIGHTS);
+    let weights = directory.join(ADAPTER_MODEL);
     let layers = factors(&weights)?.into_iter().map(|(layer, [a, b])| {
         let unusable = |reason: String| unusable(&weights, &reason);
         let (Some(a), Some(b)) = (a, b) else {
@@ -45,7 +46,7 @@ pub fn read(directory: &Path) -> Result<Saved, Failure> {
         let rank = ranks.get(&layer).unwrap_or(f64::from(config.r));
         let ([stored, _], [_, columns]) = (a.shape, b.shape);
         if stored != columns || stored as f64 != rank {
-            return Err(unusable(format!("{layer} has ranks {stored} and {columns}, but {rank} in {CONFIG}")));
+            return Err(unusable(format!("{layer} has ranks {stored} and {columns}, but {rank} in {ADAPTER_CONFIG}")));
         }
         let alpha = alphas.get(&layer).unwrap_or(config.lora_alpha);
         let scaling = alpha / if config.use_rslora { rank.sqrt() } else { rank };
@@ -127,14 +128,14 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let mut whole = json!({"r": 4, "lora_alpha": 8, "target_modules": ["q_proj", "v_proj"]});
         whole.as_object_mut().unwrap().extend(config.as_object().unwrap().clone());
-        fs::write(directory.path().join(CONFIG), whole.to_string()).unwrap();
+        fs::write(directory.path().join(ADAPTER_CONFIG), whole.to_string()).unwrap();
         let layers = ranks.iter().map(|(layer, rank)| {
             ((*layer).to_owned(), LowRank::new(*rank, 1.0, vec![1.0; 2 * rank], vec![1.0; 3 * rank]).unwrap())
         });
         let bytes = Delta { name: String::new(), layers: layers.collect() }.to_safetensors().unwrap();
         let file = SafeTensors::deserialize(&bytes).unwrap();
         let tensors = file.iter().map(|(name, view)| (rename(name.to_owned()), view));
-        safetensors::serialize_to_file(tensors, None, &directory.path().join(WEIGHTS)).unwrap();
+        safetensors::serialize_to_file(tensors, None, &directory.path().join(ADAPTER_MODEL)).unwrap();
         read(directory.path())
     }
 

@@ -3,25 +3,15 @@
 //! For each adapted linear layer that is a product `B·A` of thin matrices. All that is done with adapters after training works on these
 //! factors: the product itself is never formed, except for single rows of it that are added to a weight.
 
-mod low_rank;
-mod merged_model;
-mod merged_tensor;
-mod read;
-mod safe_lora;
-
-pub use low_rank::LowRank;
-pub use merged_model::{Merged, SHARD_BYTES, write_merged};
-pub use read::{Saved, read};
-pub use safe_lora::{Judged, Replace, project};
-
+use crate::LowRank;
 use ballast_basemodel::LINEAR_NAMES;
 use ballast_common::{ErrorCode, Failure};
-pub use safetensors::Dtype;
+use safetensors::Dtype;
 use safetensors::tensor::{TensorView, serialize};
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 /// Before the name of a linear layer in PEFT's files.
-const PREFIX: &str = "base_model.model.";
+pub(crate) const PREFIX: &str = "base_model.model.";
 
 /// What an adapter adds to its base model.
 #[derive(Clone, Debug, PartialEq)]
@@ -122,7 +112,7 @@ pub fn place(name: &str) -> Option<(usize, &str)> {
 }
 
 /// The metadata without which transformers refuses a safetensors file.
-fn format() -> HashMap<String, String> {
+pub(crate) fn format() -> HashMap<String, String> {
     HashMap::from([("format".to_owned(), "pt".to_owned())])
 }
 

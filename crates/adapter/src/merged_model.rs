@@ -1,7 +1,8 @@
 //! Writes a base model with an adapter merged, as transformers reads it.
 
-use super::merged_tensor::{MergedTensor, Outcome};
-use super::{Delta, format};
+use crate::Delta;
+use crate::delta::format;
+use crate::merged_tensor::{MergedTensor, Outcome};
 use ballast_basemodel::BaseModel;
 use ballast_common::{ErrorCode, Failure, json};
 use safetensors::{Dtype, serialize_to_file};
@@ -134,7 +135,7 @@ fn shards(tensors: Vec<MergedTensor<'_>>, most: usize) -> Vec<Vec<MergedTensor<'
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::delta::LowRank;
+    use crate::LowRank;
     use ballast_basemodel::ModelSource;
     use std::collections::BTreeMap;
     use std::path::PathBuf;

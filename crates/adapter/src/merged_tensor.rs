@@ -1,6 +1,6 @@
 //! A tensor of a base model with an adapter merged, computed when it is written.
 
-use super::LowRank;
+use crate::LowRank;
 use ballast_basemodel::{BaseModel, Tensor};
 use ballast_common::{Coded, ErrorCode, Failure};
 use half::{bf16, f16};
@@ -16,11 +16,11 @@ const ROWS_AT_ONCE: usize = 16;
 
 /// What happened while tensors were computed.
 #[derive(Debug, Default)]
-pub(super) struct Outcome {
+pub(crate) struct Outcome {
     /// Number of tensors with a changed element.
-    pub(super) changed: AtomicUsize,
+    pub(crate) changed: AtomicUsize,
     /// The first failure. Serialization cannot be stopped from within, so its result is useless then.
-    pub(super) failure: Mutex<Option<Failure>>,
+    pub(crate) failure: Mutex<Option<Failure>>,
 }
 
 impl Outcome {
@@ -31,18 +31,18 @@ impl Outcome {
 }
 
 /// The tensor. It is read, merged and rounded whenever its data is asked for, so that no more than one is in memory.
-pub(super) struct MergedTensor<'a> {
-    pub(super) model: &'a BaseModel,
-    pub(super) name: &'a str,
-    pub(super) shape: &'a [usize],
-    pub(super) dtype: Dtype,
-    pub(super) product: Option<&'a LowRank>,
-    pub(super) outcome: &'a Outcome,
-    pub(super) written: &'a dyn Fn(),
+pub(crate) struct MergedTensor<'a> {
+    pub(crate) model: &'a BaseModel,
+    pub(crate) name: &'a str,
+    pub(crate) shape: &'a [usize],
+    pub(crate) dtype: Dtype,
+    pub(crate) product: Option<&'a LowRank>,
+    pub(crate) outcome: &'a Outcome,
+    pub(crate) written: &'a dyn Fn(),
 }
 
 impl MergedTensor<'_> {
-    pub(super) fn bytes(&self) -> usize {
+    pub(crate) fn bytes(&self) -> usize {
         self.shape.iter().product::<usize>() * self.dtype.bitsize() / 8
     }
 

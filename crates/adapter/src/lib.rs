@@ -1,0 +1,19 @@
+//! LoRA adapters in PEFT's format: their names and configuration, reading them, and arithmetic on them.
+#![forbid(unsafe_code)]
+
+mod config;
+mod delta;
+mod low_rank;
+mod merged_model;
+mod merged_tensor;
+mod read;
+mod safe_lora;
+pub mod settings;
+
+pub use config::{ADAPTER_CONFIG, ADAPTER_MODEL, AdapterConfig};
+pub use delta::{Delta, place};
+pub use low_rank::LowRank;
+pub use merged_model::{Merged, SHARD_BYTES, write_merged};
+pub use read::{Saved, read};
+pub use safe_lora::{Judged, Replace, project};
+pub use safetensors::Dtype;
