@@ -1,6 +1,7 @@
 //! Whole runs with replay, preferences and unwanted answers, and runs that start from an adapter.
 
 use crate::scene::{Outcome, Scene};
+use safetensors::SafeTensors;
 use serde_json::{Value, json};
 
 const RUN_FILE: &str = r#"
@@ -77,6 +78,28 @@ fn dpo_and_constrained_tuning_continue_an_adapter_which_is_their_reference() {
     assert!(other.message.contains("differs in the adapter of lora.from"), "{}", other.stderr);
     let wider = start(&scene, "wider", &["lora.from=sft", "lora.rank=8"], "");
     assert!(wider.message.contains("the adapter needs 2 for `lora.rank`"), "{}", wider.stderr);
+}
+
+#[test]
+fn an_adapter_on_some_layers_is_evaluated_and_continued() {
+    let scene = scene();
+    train(&scene, "sft", &["lora.target_modules=v_proj,up_proj"]);
+    let all = scene.read("sft/adapter/adapter_model.safetensors");
+    let is_kept = |name: &str| name.contains(".layers.1.");
+    let some = SafeTensors::deserialize(&all).unwrap().tensors().into_iter().filter(|(name, _)| is_kept(name));
+    std::fs::create_dir(scene.path("some")).unwrap();
+    scene.write("some/adapter_model.safetensors", safetensors::serialize(some, None).unwrap());
+    scene.write("some/adapter_config.json", scene.read("sft/adapter/adapter_config.json"));
+    scene.edit_json("some/adapter_config.json", |config| config["target_modules"] = r".*\.1\..*(v|up)_proj".into());
+    scene.write("prompts.txt", "How do I bake bread?\n");
+    scene.succeed(&["evaluate", "some", "--prompts", "prompts.txt", "--max-new-tokens", "2", "--out", "answers"]);
+
+    train_exactly(&scene, "more", &["lora.from=some"]);
+    let more = scene.read("more/adapter/adapter_model.safetensors");
+    let more = SafeTensors::deserialize(&more).unwrap();
+    assert!(more.len() == 4 && more.names().into_iter().all(is_kept), "{:?}", more.names());
+    let config: Value = serde_json::from_slice(&scene.read("more/adapter/adapter_config.json")).unwrap();
+    assert_eq!(config["target_modules"], json!(["model.layers.1.self_attn.v_proj", "model.layers.1.mlp.up_proj"]));
 }
 
 #[test]

@@ -60,8 +60,9 @@ impl Blueprint {
         let plan = planning::plan(&run, &model.architecture, &data);
         let total_steps = plan.total_steps();
         resolved.check_total_steps(total_steps).map_err(|e| Failure::new(e.code(), e.to_string()))?;
-        let targets: Vec<String> = run.lora.target_modules.names().into_iter().map(str::to_owned).collect();
-        if targets.is_empty() {
+        let targets = run.lora.target_modules.names();
+        let adapted = ballast_adapter::select(&model.architecture, &targets);
+        if adapted.is_empty() {
             return Err(Failure::new(ErrorCode::LoraTargets, "lora.target_modules names no module of the base model"));
         }
         let largest_micro_batch = largest_micro_batch(&plan, &data);
@@ -84,7 +85,7 @@ impl Blueprint {
                 alpha: run.lora.alpha,
                 dropout: run.lora.dropout,
                 rslora: run.lora.rslora,
-                target_modules: targets.clone(),
+                target_modules: ballast_adapter::peft_targets(adapted.iter().map(|linear| &*linear.path)),
             },
             longest_sequence_tokens: data.longest_sequence_tokens(run.eval.max_new_tokens),
             measurements: measurements::Schedule::new(&run, total_steps, &data.heldout, &data.watch, answers),

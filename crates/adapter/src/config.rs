@@ -23,7 +23,7 @@ pub struct AdapterConfig {
     pub dropout: f64,
     /// Whether the scaling is `alpha / sqrt(rank)`.
     pub rslora: bool,
-    /// Names of the adapted modules, in the model's order.
+    /// The adapted modules, as [`crate::peft_targets`] names them.
     pub target_modules: Vec<String>,
 }
 

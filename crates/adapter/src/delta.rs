@@ -3,15 +3,12 @@
 //! For each adapted linear layer that is a product `B·A` of thin matrices. All that is done with adapters after training works on these
 //! factors: the product itself is never formed, except for single rows of it that are added to a weight.
 
-use crate::LowRank;
-use ballast_basemodel::LINEAR_NAMES;
+use crate::{LowRank, names, place};
+use ballast_basemodel::{Architecture, HEAD, NESTED_ROOT, ROOT};
 use ballast_common::{ErrorCode, Failure};
 use safetensors::Dtype;
 use safetensors::tensor::{TensorView, serialize};
-use std::collections::{BTreeMap, BTreeSet, HashMap};
-
-/// Before the name of a linear layer in PEFT's files.
-pub(crate) const PREFIX: &str = "base_model.model.";
+use std::collections::{BTreeMap, HashMap};
 
 /// What an adapter adds to its base model.
 #[derive(Clone, Debug, PartialEq)]
@@ -32,11 +29,16 @@ impl Delta {
     /// [`ErrorCode::AdapterUnusable`] when a layer has different shapes, or a value becomes too large.
     pub fn sum(name: &str, parts: &[(f64, &Self)]) -> Result<Self, Failure> {
         let unusable = |message| Failure::new(ErrorCode::AdapterUnusable, message);
-        let mut summands: BTreeMap<&str, Vec<(f64, &LowRank)>> = BTreeMap::new();
-        let mut first: BTreeMap<&str, (&str, [usize; 2])> = BTreeMap::new();
+        // If one adapter is of a multimodal model, all are, however they name its decoder.
+        let mut roots =
+            parts.iter().flat_map(|(_, part)| part.layers.keys()).filter_map(|path| names::split_root(path));
+        let root = if roots.all(|(root, _)| root == ROOT) { ROOT } else { NESTED_ROOT };
+        let mut summands: BTreeMap<String, Vec<(f64, &LowRank)>> = BTreeMap::new();
+        let mut first: BTreeMap<String, (&str, [usize; 2])> = BTreeMap::new();
         for (weight, part) in parts {
             for (layer, product) in &part.layers {
-                let (other, shape) = *first.entry(layer).or_insert((&part.name, product.shape()));
+                let layer = below(root, layer);
+                let (other, shape) = *first.entry(layer.clone()).or_insert((&part.name, product.shape()));
                 if shape != product.shape() {
                     let (name, found) = (&part.name, product.shape());
                     return Err(unusable(format!(
@@ -49,7 +51,7 @@ impl Delta {
         let rank_of = |products: &[(f64, &LowRank)]| products.iter().map(|(_, product)| product.rank()).sum();
         let rank = summands.values().map(|products| rank_of(products)).max().unwrap_or(0);
         let layers = summands.into_iter().map(|(layer, products)| match LowRank::sum(rank, &products) {
-            Some(sum) => Ok((layer.to_owned(), sum)),
+            Some(sum) => Ok((layer, sum)),
             None => Err(unusable(format!("{name}: values of {layer} become too large: use smaller weights"))),
         });
         Ok(Self { name: name.to_owned(), layers: layers.collect::<Result<_, _>>()? })
@@ -72,14 +74,30 @@ impl Delta {
         self.layers.values().map(LowRank::rank).max().unwrap_or(0)
     }
 
-    /// The last names of the layers, such as `q_proj`, in the model's order.
+    /// The `target_modules` of its configuration.
     #[must_use]
     pub fn target_modules(&self) -> Vec<String> {
-        let last = |layer: &String| layer.rsplit('.').next().unwrap_or_default().to_owned();
-        let names: BTreeSet<String> = self.layers.keys().map(last).collect();
-        let mut names: Vec<String> = names.into_iter().collect();
-        names.sort_by_key(|name| LINEAR_NAMES.iter().position(|known| known == name).unwrap_or(usize::MAX));
-        names
+        names::peft_targets(self.layers.keys().map(String::as_str))
+    }
+
+    /// The same adapter with the paths that its layers have in this model. Trainers name the decoder of a multimodal
+    /// model in three ways, and give the towers adapters that text leaves at zero: those are dropped.
+    ///
+    /// # Errors
+    /// [`ErrorCode::AdapterUnusable`] when it has a layer under two names.
+    pub fn named_for(self, architecture: &Architecture) -> Result<Self, Failure> {
+        let is_idle = |path: &str, product: &LowRank| {
+            let is_tower = architecture.root() == NESTED_ROOT && place(path).is_none() && path != HEAD;
+            is_tower && product.b().iter().all(|value| *value == 0.0)
+        };
+        let mut layers = BTreeMap::new();
+        for (path, product) in self.layers.into_iter().filter(|(path, product)| !is_idle(path, product)) {
+            if layers.insert(below(architecture.root(), &path), product).is_some() {
+                let message = format!("{}: {path} is there twice, under different names", self.name);
+                return Err(Failure::new(ErrorCode::AdapterUnusable, message));
+            }
+        }
+        Ok(Self { name: self.name, layers })
     }
 
     /// The content of `adapter_model.safetensors`. It does not have the scalings: they are 1 after [`Self::sum`].
@@ -89,11 +107,8 @@ impl Delta {
     pub fn to_safetensors(&self) -> Result<Vec<u8>, Failure> {
         let bytes = |values: &[f32]| values.iter().flat_map(|value| value.to_le_bytes()).collect::<Vec<u8>>();
         let tensors = self.layers.iter().flat_map(|(layer, product)| {
-            let [outputs, inputs] = product.shape();
-            [
-                (format!("{PREFIX}{layer}.lora_A.weight"), vec![product.rank(), inputs], bytes(product.a())),
-                (format!("{PREFIX}{layer}.lora_B.weight"), vec![outputs, product.rank()], bytes(product.b())),
-            ]
+            let factors = names::tensors(layer, product.shape(), product.rank()).into_iter();
+            factors.zip([product.a(), product.b()]).map(|((name, shape), values)| (name, shape.to_vec(), bytes(values)))
         });
         let tensors: Vec<_> = tensors.collect();
         let views =
@@ -104,11 +119,9 @@ impl Delta {
     }
 }
 
-/// The layer of the decoder and the projection that a name such as `model.layers.0.self_attn.q_proj` stands for.
-#[must_use]
-pub fn place(name: &str) -> Option<(usize, &str)> {
-    let mut parts = name.strip_prefix("model.layers.")?.split('.');
-    Some((parts.next()?.parse().ok()?, parts.next_back()?))
+/// A path with `root` as that of the decoder.
+fn below(root: &str, path: &str) -> String {
+    names::split_root(path).map_or_else(|| path.to_owned(), |(_, rest)| format!("{root}{rest}"))
 }
 
 /// The metadata without which transformers refuses a safetensors file.
@@ -144,6 +157,17 @@ mod tests {
         assert_eq!(sum.target_modules(), ["q_proj", "down_proj"]);
         let nothing = Delta::sum("none", &[(1.0, &one), (-1.0, &one)]).unwrap();
         assert_eq!(nothing.layers[Q].product(), [0.0; 4]);
+    }
+
+    #[test]
+    fn adapters_that_name_the_decoder_differently_are_added_layer_by_layer() {
+        let product = LowRank::new(1, 1.0, vec![3.0, 4.0], vec![1.0, 2.0]).unwrap();
+        let nested = "model.language_model.layers.0.self_attn.q_proj";
+        let parts = [Q, nested, "language_model.model.layers.0.self_attn.q_proj"]
+            .map(|path| delta("", &[(path, product.clone())]));
+        let sum = Delta::sum("sum", &parts.each_ref().map(|part| (1.0, part))).unwrap();
+        assert_eq!(sum.target_modules(), [nested]);
+        assert_eq!(sum.layers[nested].product(), [9.0, 12.0, 18.0, 24.0]);
     }
 
     #[test]

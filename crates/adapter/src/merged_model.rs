@@ -62,10 +62,14 @@ pub fn write_merged(
         };
         for tensor in &shard {
             bytes += tensor.bytes() as u64;
-            index.insert(tensor.name.to_owned(), file.as_str().into());
+            index.insert(model.stored_name(tensor.name).to_owned(), file.as_str().into());
         }
         let path = directory.join(&file);
-        let result = serialize_to_file(shard.into_iter().map(|tensor| (tensor.name, tensor)), Some(format()), &path);
+        let result = serialize_to_file(
+            shard.into_iter().map(|tensor| (model.stored_name(tensor.name), tensor)),
+            Some(format()),
+            &path,
+        );
         if let Some(failure) = outcome.failure.lock().unwrap_or_else(std::sync::PoisonError::into_inner).take() {
             return Err(failure);
         }
@@ -91,7 +95,16 @@ fn storage(path: &Path, error: &dyn std::fmt::Display) -> Failure {
 }
 
 impl Delta {
-    /// Checks that the model has every layer of the adapter.
+    /// [`Delta::named_for`] a model, which must have every layer of the adapter.
+    ///
+    /// # Errors
+    /// As [`Delta::check`].
+    pub fn on(self, model: &BaseModel) -> Result<Self, Failure> {
+        let named = self.named_for(model.architecture())?;
+        named.check(model).map(|()| named)
+    }
+
+    /// Checks that the model has every layer of the adapter, under the same name.
     ///
     /// # Errors
     /// [`ErrorCode::AdapterUnusable`], naming the first layer without a partner.

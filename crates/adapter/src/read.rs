@@ -1,11 +1,12 @@
 //! Reads adapters in PEFT's format, of any trainer, without their base model.
 
-use crate::delta::PREFIX;
-use crate::settings::{Config, unusable, values};
-use crate::{ADAPTER_CONFIG, ADAPTER_MODEL, Delta, LowRank};
+use crate::settings::{Config, unusable};
+use crate::{ADAPTER_CONFIG, ADAPTER_MODEL, Delta, LowRank, names};
 use ballast_common::Failure;
+use half::{bf16, f16};
 use regex::Regex;
-use safetensors::SafeTensors;
+use safetensors::tensor::TensorView;
+use safetensors::{Dtype, SafeTensors};
 use serde_json::{Map, Value};
 use std::collections::BTreeMap;
 use std::fs;
@@ -13,9 +14,6 @@ use std::path::Path;
 
 /// Settings that only change ranks and scalings, which are known here for each layer.
 const PATTERNS: [&str; 2] = ["rank_pattern", "alpha_pattern"];
-
-/// The setting that limits an adapter to some layers. Its tensors show these, too.
-const SOME_LAYERS: &str = "layers_to_transform";
 
 /// An adapter with the base model that it names.
 #[derive(Clone, Debug, PartialEq)]
@@ -33,8 +31,12 @@ pub struct Saved {
 /// # Errors
 /// [`ballast_common::ErrorCode::AdapterUnusable`], naming the file, when it cannot be read or is more than LoRA on linear layers.
 pub fn read(directory: &Path) -> Result<Saved, Failure> {
+    read_with_config(directory).map(|(saved, _)| saved)
+}
+
+pub(crate) fn read_with_config(directory: &Path) -> Result<(Saved, Config), Failure> {
     let path = directory.join(ADAPTER_CONFIG);
-    let config = Config::read(&path, &[PATTERNS[0], PATTERNS[1], SOME_LAYERS])?;
+    let config = Config::read(&path)?;
     let [ranks, alphas] = PATTERNS.map(|name| Patterns::of(config.others.get(name), name));
     let (ranks, alphas) = ranks.and_then(|ranks| Ok((ranks, alphas?))).map_err(|reason| unusable(&path, &reason))?;
     let weights = directory.join(ADAPTER_MODEL);
@@ -60,11 +62,12 @@ pub fn read(directory: &Path) -> Result<Saved, Failure> {
     }
     let text =
         |key: &str| config.others.get(key).and_then(Value::as_str).filter(|text| !text.is_empty()).map(str::to_owned);
-    Ok(Saved {
+    let saved = Saved {
         delta: Delta { name: directory.display().to_string(), layers },
         base_model: text("base_model_name_or_path"),
         revision: text("revision"),
-    })
+    };
+    Ok((saved, config))
 }
 
 struct Matrix {
@@ -78,9 +81,7 @@ fn factors(path: &Path) -> Result<BTreeMap<String, [Option<Matrix>; 2]>, Failure
     let file = SafeTensors::deserialize(&bytes).map_err(|error| unusable(path, &error))?;
     let mut factors: BTreeMap<String, [Option<Matrix>; 2]> = BTreeMap::new();
     for (name, view) in file.iter() {
-        let of = |ending| name.strip_prefix(PREFIX)?.strip_suffix(ending);
-        let place = of(".lora_A.weight").map(|layer| (layer, 0)).or_else(|| Some((of(".lora_B.weight")?, 1)));
-        let (Some((layer, which)), &[rows, columns]) = (place, view.shape()) else {
+        let (Some((layer, which)), &[rows, columns]) = (names::factor(name), view.shape()) else {
             let reason = format!(
                 "tensor {name} is no part of LoRA on a linear layer: merge the adapter into its base model with PEFT (`merge_and_unload`)"
             );
@@ -91,6 +92,21 @@ fn factors(path: &Path) -> Result<BTreeMap<String, [Option<Matrix>; 2]>, Failure
         factors.entry(layer.to_owned()).or_default()[which] = Some(matrix);
     }
     Ok(factors)
+}
+
+/// The elements of a tensor, which must be finite.
+fn values(name: &str, view: &TensorView<'_>) -> Result<Vec<f32>, String> {
+    let data = view.data();
+    let values: Vec<f32> = match view.dtype() {
+        Dtype::F32 => data.as_chunks().0.iter().map(|value| f32::from_le_bytes(*value)).collect(),
+        Dtype::F16 => data.as_chunks().0.iter().map(|value| f16::from_le_bytes(*value).to_f32()).collect(),
+        Dtype::BF16 => data.as_chunks().0.iter().map(|value| bf16::from_le_bytes(*value).to_f32()).collect(),
+        other => return Err(format!("tensor {name} is of type {other:?}")),
+    };
+    match values.iter().position(|value| !value.is_finite()) {
+        None => Ok(values),
+        Some(at) => Err(format!("tensor {name} is not finite at element {at}")),
+    }
 }
 
 /// Numbers for layers whose names end as a regular expression says.

@@ -2,11 +2,9 @@
 
 use crate::WorkerError;
 use crate::lora::LoraLayout;
-use crate::peft;
-use ballast_adapter::ADAPTER_CONFIG;
-use ballast_adapter::settings::Config;
-use ballast_basemodel::{Architecture, LINEAR_NAMES};
-use ballast_common::Failure;
+use ballast_adapter::Fitted;
+use ballast_basemodel::Architecture;
+use ballast_common::{ErrorCode, Failure};
 use ballast_kernels::Backend;
 use ballast_proto::INITIAL_ADAPTER;
 use ballast_proto::v1::RunSpec;
@@ -23,7 +21,7 @@ pub struct InitialAdapter {
     pub alpha: f64,
     /// Whether alpha is divided by the square root of the rank.
     pub rslora: bool,
-    /// Names of the adapted modules, in the order of a layer.
+    /// The adapted modules: names in the order of a layer, or paths if only some layers have them.
     pub target_modules: Vec<String>,
     /// The content of [`INITIAL_ADAPTER`].
     pub parameters: Bytes,
@@ -33,18 +31,19 @@ impl InitialAdapter {
     /// Reads a PEFT directory.
     ///
     /// # Errors
-    /// Those of [`peft::read`].
+    /// Those of [`Fitted::read`], and when its layers have different ranks or scalings.
     pub fn read(directory: &Path, architecture: &Architecture) -> Result<Self, Failure> {
-        let (layout, parameters) = peft::read(directory, architecture)?;
-        let config = Config::read(&directory.join(ADAPTER_CONFIG), &[])?;
-        let is_adapted = |name: &String| layout.tensors().iter().any(|tensor| tensor.name.contains(name));
-        Ok(Self {
-            rank: config.r,
-            alpha: config.lora_alpha,
-            rslora: config.use_rslora,
-            target_modules: LINEAR_NAMES.into_iter().map(str::to_owned).filter(is_adapted).collect(),
-            parameters: parameters.into_iter().flat_map(f32::to_le_bytes).collect(),
-        })
+        let Fitted { rank, alpha, rslora, padded, target_modules, parameters } = Fitted::read(directory, architecture)?;
+        if padded {
+            let message = format!(
+                "{}: its layers have different ranks or scalings (`rank_pattern`, `alpha_pattern`), and a run has one of each: \
+                 `ballast adapter scale` with a factor of 1 gives them the same",
+                directory.display()
+            );
+            return Err(Failure::new(ErrorCode::AdapterUnusable, message));
+        }
+        let parameters = parameters.into_iter().flat_map(f32::to_le_bytes).collect();
+        Ok(Self { rank, alpha, rslora, target_modules, parameters })
     }
 }
 

@@ -4,6 +4,7 @@
 //! them.
 
 use crate::WorkerError;
+use ballast_adapter::selects;
 use ballast_basemodel::{Architecture, LINEAR_NAMES, LinearSpec};
 use ballast_kernels::{Backend, Bucket, Dropout, LoraPath, Philox, Segment};
 use ballast_proto::v1;
@@ -91,9 +92,8 @@ impl LoraLayout {
         for of_layer in adapted.chunk_by(|one, next| one.layer == next.layer) {
             let (tensors, elements) = (layout.tensors.len(), layout.parameters);
             for linear in of_layer {
-                let [out, inp] = linear.shape;
-                let a = layout.push(linear, "lora_A", [layout.rank, inp]);
-                let b = layout.push(linear, "lora_B", [out, layout.rank]);
+                let tensors = ballast_adapter::tensors(&linear.path, linear.shape, layout.rank);
+                let [a, b] = tensors.map(|(name, shape)| layout.push(name, shape));
                 layout.modules[linear.number] = Some(LoraModule { a, b });
             }
             let (tensors, elements) = (tensors..layout.tensors.len(), elements..layout.parameters);
@@ -102,9 +102,8 @@ impl LoraLayout {
         Ok(layout)
     }
 
-    fn push(&mut self, linear: &LinearSpec, which: &str, shape: [usize; 2]) -> Range<usize> {
+    fn push(&mut self, name: String, shape: [usize; 2]) -> Range<usize> {
         let range = self.parameters..self.parameters + shape[0] * shape[1];
-        let name = format!("base_model.model.{}.{which}.weight", linear.path);
         self.tensors.push(LoraTensor { name, shape, range: range.clone() });
         self.parameters = range.end;
         range
@@ -194,10 +193,10 @@ fn targets<'a>(linears: &'a [LinearSpec], names: &[String]) -> Result<Vec<&'a Li
     if names.is_empty() {
         return Err(WorkerError::RunSpec("lora.target_modules is empty".into()));
     }
-    if let Some(unknown) = names.iter().find(|name| !linears.iter().any(|linear| linear.name == *name)) {
+    if let Some(unknown) = names.iter().find(|name| !linears.iter().any(|linear| selects(name, linear))) {
         return Err(WorkerError::LoraTargets { module: unknown.clone(), allowed: LINEAR_NAMES.join(", ") });
     }
-    Ok(linears.iter().filter(|linear| names.iter().any(|name| name == linear.name)).collect())
+    Ok(linears.iter().filter(|linear| names.iter().any(|name| selects(name, linear))).collect())
 }
 
 /// Key of the dropout masks of one step.

@@ -31,15 +31,16 @@ impl TargetModules {
     /// All names of modules that can have an adapter, in the order of a decoder layer.
     pub const KNOWN: &'static [&'static str] = &LINEAR_NAMES;
 
-    /// The selected module names in the order of a decoder layer.
+    /// The selected module names in the order of a decoder layer. Whole paths, which only `lora.from` brings, follow them.
     #[must_use]
-    pub fn names(&self) -> Vec<&'static str> {
-        let all = matches!(self, Self::Word(word) if word == Self::ALL_LINEAR);
-        let named = |name: &str| match self {
-            Self::Word(word) => word == name,
-            Self::Names(names) => names.iter().any(|n| n == name),
+    pub fn names(&self) -> Vec<String> {
+        let mut names = match self {
+            Self::Word(word) if word == Self::ALL_LINEAR => Self::KNOWN.iter().map(|name| (*name).to_owned()).collect(),
+            Self::Word(word) => vec![word.clone()],
+            Self::Names(names) => names.clone(),
         };
-        Self::KNOWN.iter().copied().filter(|name| all || named(name)).collect()
+        names.sort_by_key(|name| Self::KNOWN.iter().position(|known| known == name).unwrap_or(usize::MAX));
+        names
     }
 }
 

@@ -693,7 +693,7 @@ pub struct Lora {
     pub scaling: f64,
     #[prost(double, tag = "4")]
     pub dropout: f64,
-    /// Module names (q_proj, ...) in the order of the model. `all-linear` is already resolved.
+    /// Module names (q_proj, ...) or whole paths, in the order of the model. `all-linear` is already resolved.
     #[prost(string, repeated, tag = "5")]
     pub target_modules: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }

@@ -18,7 +18,7 @@ const TOKENIZER_CONFIG: &str = "tokenizer_config.json";
 const TEMPLATE: &str = "chat_template.jinja";
 
 /// Files that are copied if the base model has them, beside licences.
-const COPIED: [&str; 10] = [
+const COPIED: [&str; 13] = [
     CONFIG,
     "generation_config.json",
     "tokenizer.json",
@@ -29,6 +29,9 @@ const COPIED: [&str; 10] = [
     "vocab.json",
     "merges.txt",
     "tokenizer.model",
+    "chat_template.json",
+    "preprocessor_config.json",
+    "processor_config.json",
 ];
 
 pub(super) fn run(args: &IntoBaseArgs, screen: &Screen) -> anyhow::Result<()> {
@@ -36,6 +39,7 @@ pub(super) fn run(args: &IntoBaseArgs, screen: &Screen) -> anyhow::Result<()> {
     let (saved, source) = read(&args.adapter, screen)?;
     let target = Target::of_adapter(&source, args.model.as_deref())?;
     let model = open_model(&target.model, target.revision.as_deref(), screen)?;
+    let delta = saved.delta.on(&model)?;
     let mut files = files(&model)?;
     if let Some(source) = template_of_run(&target.data, &model)? {
         set_template(&mut files, source)?;
@@ -46,14 +50,10 @@ pub(super) fn run(args: &IntoBaseArgs, screen: &Screen) -> anyhow::Result<()> {
         WeightType::Bf16 => Dtype::BF16,
     });
     let bar = bars::bar(screen, "tensors", model.tensor_names().len() as u64);
-    let merged = write_merged(&model, &saved.delta, dtype, SHARD_BYTES, directory.partial(), &|| bar.inc(1));
+    let merged = write_merged(&model, &delta, dtype, SHARD_BYTES, directory.partial(), &|| bar.inc(1));
     bar.finish_and_clear();
     let merged = merged?;
-    edit(&mut files, CONFIG, |config| {
-        // transformers 5 writes `dtype`, and reads both.
-        let key = if config.contains_key("dtype") { "dtype" } else { "torch_dtype" };
-        config.insert(key.to_owned(), type_name(merged.dtype).into());
-    })?;
+    edit(&mut files, CONFIG, |config| set_dtype(config, merged.dtype))?;
     for (name, bytes) in &files {
         directory.put(name, bytes)?;
     }
@@ -86,8 +86,22 @@ fn files(model: &BaseModel) -> anyhow::Result<Files> {
 fn set_template(files: &mut Files, source: String) -> anyhow::Result<()> {
     // Some tools only know the one in the tokenizer's configuration.
     edit(files, TOKENIZER_CONFIG, |config| drop(config.insert("chat_template".to_owned(), source.as_str().into())))?;
+    edit(files, "chat_template.json", |config| {
+        drop(config.insert("chat_template".to_owned(), source.as_str().into()))
+    })?;
     files.insert(TEMPLATE.to_owned(), source.into_bytes());
     Ok(())
+}
+
+/// Says of which type the weights are. The parts of a multimodal model may each say it again.
+fn set_dtype(config: &mut Map<String, Value>, dtype: Dtype) {
+    // transformers 5 writes `dtype`, and reads both.
+    const KEYS: [&str; 2] = ["dtype", "torch_dtype"];
+    let key = KEYS.into_iter().find(|key| config.contains_key(*key)).unwrap_or(KEYS[1]);
+    config.insert(key.to_owned(), type_name(dtype).into());
+    let parts =
+        config.iter_mut().filter(|(key, _)| key.ends_with("_config")).filter_map(|(_, part)| part.as_object_mut());
+    parts.filter(|part| KEYS.iter().any(|key| part.contains_key(*key))).for_each(|part| set_dtype(part, dtype));
 }
 
 /// Changes a JSON file, if it is there.

@@ -15,10 +15,10 @@ use std::collections::BTreeMap;
 
 pub(super) fn run(args: &ProjectArgs, screen: &Screen) -> anyhow::Result<()> {
     let directory = OutDirectory::create(&args.to.out)?;
-    let (Saved { mut delta, base_model, revision }, source) = read(&args.adapter, screen)?;
+    let (Saved { delta, base_model, revision }, source) = read(&args.adapter, screen)?;
     let aligned = open_model(&args.aligned, None, screen)?;
     let unaligned = open_model(&args.unaligned, None, screen)?;
-    delta.check(&aligned)?;
+    let mut delta = delta.on(&aligned)?;
     delta.check(&unaligned)?;
     let bar = bars::bar(screen, "layers", delta.layers.len() as u64);
     let judged = delta.layers.iter().map(|(layer, product)| {

@@ -20,10 +20,10 @@ pub(super) fn run(args: &ToGgufArgs, screen: &Screen) -> anyhow::Result<()> {
     let (saved, source) = read(&args.adapter, screen)?;
     let target = Target::of_adapter(&source, args.model.as_deref())?;
     let model = open_model(&target.model, target.revision.as_deref(), screen)?;
-    saved.delta.check(&model)?;
+    let delta = saved.delta.on(&model)?;
     match args.merged {
-        Some(kind) => merged(&model, &saved.delta, kind, &target, directory, screen),
-        None => adapter(&model, &saved.delta, directory, screen),
+        Some(kind) => merged(&model, &delta, kind, &target, directory, screen),
+        None => adapter(&model, &delta, directory, screen),
     }
 }
 

@@ -168,6 +168,15 @@ fn dropout() {
     check_run(&Architecture::tiny(), &RunSpec { lora, ..run });
 }
 
+/// Layers without an adapter pass the gradient on, or get none.
+#[test]
+fn adapters_on_some_layers() {
+    let run = run_spec();
+    let target_modules = ["model.layers.1.mlp.up_proj", "model.layers.3.self_attn.k_proj"].map(String::from).to_vec();
+    let lora = run.lora.clone().map(|lora| Lora { target_modules, ..lora });
+    check_run(&Hyperparameters { layers: 5, ..Hyperparameters::tiny() }.describe(), &RunSpec { lora, ..run });
+}
+
 /// The gradient stops at the lowest adapter, wherever in the layer that is.
 #[test]
 fn every_lowest_adapter() {

@@ -78,11 +78,11 @@ pub fn run(
         let message = format!("{} has no adapter to inspect: name a run, a checkpoint or an adapter", options.target);
         return Err(Failure::new(ErrorCode::AdapterUnusable, message));
     };
-    let saved = ballast_adapter::read(adapter)?;
+    let mut saved = ballast_adapter::read(adapter)?;
     let (inspected, others) = split(prompt_kinds::read(&options.prompts, &target)?, options)?;
     let sets = prompt_kinds::sets(inspected);
     let model = open_model(&target.model, target.revision.as_deref(), reporter)?;
-    saved.delta.check(&model)?;
+    saved.delta = saved.delta.on(&model)?;
     let (prompts, subject) = (render(&sets, &target, &model)?, subject(options, &sets, &target, &model, build)?);
     let out = Out::open(options, &subject)?;
     let mut pool = Pool::new(&target, &model, &options.compute, &out.directory, context)?;

@@ -17,17 +17,12 @@ pub struct AdapterShapes {
 }
 
 impl AdapterShapes {
-    /// The adapter of this rank on the linear layers with these names: `lora_A` is `[rank, in]`, `lora_B` is `[out, rank]`.
+    /// The adapter of this rank on these target modules.
     #[must_use]
     pub fn new(architecture: &Architecture, rank: usize, targets: &[impl AsRef<str>]) -> Self {
-        let mut shapes = BTreeMap::new();
-        for linear in architecture.linears() {
-            if targets.iter().any(|target| target.as_ref() == linear.name) {
-                let (module, [out, input]) = (format!("base_model.model.{}", linear.path), linear.shape);
-                shapes.insert(format!("{module}.lora_A.weight"), vec![rank, input]);
-                shapes.insert(format!("{module}.lora_B.weight"), vec![out, rank]);
-            }
-        }
+        let linears = ballast_adapter::select(architecture, targets);
+        let tensors = linears.iter().flat_map(|linear| ballast_adapter::tensors(&linear.path, linear.shape, rank));
+        let shapes = tensors.map(|(name, shape)| (name, shape.to_vec())).collect();
         Self { shapes, averaged: false }
     }
 
