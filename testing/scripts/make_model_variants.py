@@ -2,9 +2,9 @@
 """Makes the fixtures of every supported model variant: tiny random models and what transformers and peft compute with them.
 
     bench/make-peft-env.sh
-    ~/.cache/ballast/peft-env/python testing/scripts/make_model_variants.py [DIR]        DIR: crates/engine/tests/fixtures/variants
+    ~/.cache/ballast/peft-env/python testing/scripts/make_model_variants.py [DIR] [--only NAME...]
 
-Each variant becomes DIR/<name>/ in the layout of the golden directories that `make parity` reads:
+DIR is crates/engine/tests/fixtures/variants by default. Each variant becomes DIR/<name>/ in the layout of the golden directories that `make parity` reads:
 
     model/config.json, model/*.safetensors      the base model
     model.gguf                                   the same as GGUF, of the families that are read from there and not of llama
@@ -17,6 +17,7 @@ Adapter tensors carry peft's parameter names. Neither A nor B starts at zero, so
 one by one, unpadded: attention cannot cross them. Everything is f32 on one thread and seeded.
 """
 
+import argparse
 import json
 import pathlib
 import sys
@@ -39,6 +40,12 @@ SIZES = {"vocab_size": 80, "hidden_size": 32, "intermediate_size": 48, "num_hidd
          "rms_norm_eps": 1e-5}
 LLAMA3 = {"rope_type": "llama3", "factor": 8.0, "low_freq_factor": 1.0, "high_freq_factor": 4.0,
           "original_max_position_embeddings": 64}
+GEMMA3 = {"num_hidden_layers": 3, "head_dim": 12, "query_pre_attn_scalar": 20, "sliding_window": 6,
+          "layer_types": ["sliding_attention", "full_attention", "sliding_attention"],
+          "rope_parameters": {"full_attention": {"rope_type": "linear", "factor": 8.0, "rope_theta": 20000.0},
+                              "sliding_attention": {"rope_type": "default", "rope_theta": 300.0}}}
+SIGLIP = {"hidden_size": 8, "intermediate_size": 8, "num_hidden_layers": 1, "num_attention_heads": 2, "patch_size": 2, "image_size": 4,
+          "vision_use_head": False}
 
 # Seed, model_type, what differs from SIZES, and how it is stored.
 VARIANTS = {
@@ -56,18 +63,25 @@ VARIANTS = {
     "gemma": (0, "gemma", {"head_dim": 12}, {}),
     "gemma-first-release": (11, "gemma", {"head_dim": 12}, {"config": {"hidden_act": "gelu", "hidden_activation": None}}),
     "olmo2": (12, "olmo2", {}, {"gguf": True}),
+    "gemma3-text": (13, "gemma3_text", {**GEMMA3, "final_logit_softcapping": 2.0}, {}),
+    "gemma3-nested": (14, "gemma3", {**GEMMA3, "vision_config": SIGLIP}, {"targets": r".*language_model.*_proj"}),
+    "smollm3": (15, "smollm3", {"num_hidden_layers": 3, "no_rope_layers": [1, 0, 1], "use_sliding_window": True, "sliding_window": 6}, {}),
 }
 
 
 def random_model(model_type, differences, generator):
     """The variant with random weights: norms around their neutral value, biases away from zero."""
-    config = AutoConfig.for_model(model_type, **{**SIZES, **differences})
+    keys = {**SIZES, **differences}
+    if "vision_config" in keys:
+        # The tokens of images are beyond the vocabulary, so that no sample has one.
+        keys = {"vision_config": keys.pop("vision_config"), "text_config": keys, "mm_tokens_per_image": 4}
+    config = AutoConfig.for_model(model_type, **keys)
     model = AutoModelForCausalLM.from_config(config, attn_implementation="eager").float()
     with torch.no_grad():
         for name, parameter in model.named_parameters():
             noise = torch.randn(parameter.shape, generator=generator)
             if "norm" in name:
-                parameter.copy_((0.0 if model_type == "gemma" else 1.0) + 0.2 * noise)
+                parameter.copy_((0.0 if model_type.startswith("gemma") else 1.0) + 0.2 * noise)
             else:
                 parameter.copy_((0.3 if name.endswith("bias") else 0.15) * noise)
     return model
@@ -141,11 +155,14 @@ def make(name, directory):
 
 
 def main():
-    target = pathlib.Path(sys.argv[1]) if len(sys.argv) > 1 else ROOT / "crates/engine/tests/fixtures/variants"
+    parser = argparse.ArgumentParser()
+    parser.add_argument("directory", nargs="?", type=pathlib.Path, default=ROOT / "crates/engine/tests/fixtures/variants")
+    parser.add_argument("--only", nargs="+", choices=VARIANTS, default=list(VARIANTS))
+    arguments = parser.parse_args()
     torch.set_num_threads(1)
     torch.use_deterministic_algorithms(True)
-    for name in VARIANTS:
-        make(name, target / name)
+    for name in arguments.only:
+        make(name, arguments.directory / name)
 
 
 if __name__ == "__main__":

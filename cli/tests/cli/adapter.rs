@@ -1,6 +1,8 @@
 //! `ballast adapter` on the adapters of real runs. `testing/scripts/check_adapter_commands.py` compares the same commands with peft.
 
 use crate::scene::Scene;
+use safetensors::tensor::TensorView;
+use safetensors::{Dtype, SafeTensors};
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::fs;
@@ -44,6 +46,42 @@ fn scalings_are_folded_into_the_weights() {
     assert_eq!(json(&scene, "merged/adapter_config.json")["r"], 6);
     scene.succeed(&["adapter", "subtract", "merged", "two", "--out", "back"]);
     assert_eq!(answers(&scene, "back", true), answers(&scene, "half", true));
+}
+
+#[test]
+fn a_nested_decoder_is_trained_and_merged_and_its_towers_stay() {
+    let scene = Scene::new();
+    let nested = concat!(env!("CARGO_MANIFEST_DIR"), "/../crates/engine/tests/fixtures/variants/gemma3-nested/model");
+    let stored = fs::read(format!("{nested}/model.safetensors")).unwrap();
+    let stored = SafeTensors::deserialize(&stored).unwrap();
+    // Its embedding table is repeated to the size of this scene's tokenizer.
+    let rows = json(&scene, "model/config.json")["vocab_size"].as_u64().unwrap() as usize;
+    let table = "language_model.model.embed_tokens.weight";
+    let wide: Vec<u8> = stored.tensor(table).unwrap().data().iter().copied().cycle().take(rows * 32 * 4).collect();
+    let mut base: BTreeMap<_, _> = stored.tensors().into_iter().collect();
+    base.insert(table.to_owned(), TensorView::new(Dtype::F32, vec![rows, 32], &wide).unwrap());
+    scene.write("model/model.safetensors", safetensors::serialize(&base, None).unwrap());
+    scene.write("model/config.json", fs::read(format!("{nested}/config.json")).unwrap());
+    scene.edit_json("model/config.json", |config| config["text_config"]["vocab_size"] = rows.into());
+    scene.add("train", "learning_rate = 0.05");
+    scene.succeed(&["train", "run.toml", "--set", "run.dir=one", "--set", "lora.target_modules=q_proj"]);
+
+    let paths = [0, 1, 2].map(|layer| format!("model.language_model.layers.{layer}.self_attn.q_proj"));
+    scene.succeed(&["adapter", "scale", "one", "2", "--out", "twice"]);
+    for adapter in ["one/adapter", "twice"] {
+        assert_eq!(json(&scene, &format!("{adapter}/adapter_config.json"))["target_modules"], Value::from(&paths[..]));
+    }
+    scene.succeed(&["adapter", "to-gguf", "one", "--out", "gguf"]);
+    scene.succeed(&["adapter", "into-base", "one", "--out", "whole"]);
+    let merged = scene.read("whole/model.safetensors");
+    let merged: BTreeMap<_, _> = SafeTensors::deserialize(&merged).unwrap().tensors().into_iter().collect();
+    assert!(merged.keys().eq(base.keys()));
+    let changed: Vec<&String> = base.keys().filter(|name| merged[*name] != base[*name]).collect();
+    assert_eq!(
+        changed,
+        paths.map(|path| path.replace("model.language_model", "language_model.model") + ".weight").each_ref()
+    );
+    assert_eq!(answers(&scene, "whole", false), answers(&scene, "one", true));
 }
 
 #[test]

@@ -36,14 +36,75 @@ fn config_with(key: &str, value: Value) -> Vec<u8> {
 
 /// The family is looked at before anything that only some families have.
 #[test]
-fn a_configuration_with_the_decoder_nested_in_it() {
-    let config = json!({
-        "architectures": ["Gemma3ForConditionalGeneration"], "model_type": "gemma3", "quantization_config": {"bits": 4},
-        "text_config": {"model_type": "gemma3_text", "hidden_size": 2560}
-    });
-    let message =
-        "DIR/config.json: model type gemma3 is not supported; supported are llama, mistral, qwen2, qwen3, gemma, olmo2";
-    directory_case(&[("config.json", config.to_string().as_bytes())], ModelUnsupported, message);
+fn configurations_whose_layers_differ_or_whose_decoder_is_nested() {
+    let nested = |text: Value| json!({"model_type": "gemma3", "text_config": text});
+    let smollm3 = |key: &str, value: Value| json!({"model_type": "smollm3", "num_hidden_layers": 2, key: value});
+    for (config, code, message) in [
+        (json!({"model_type": "gemma3"}), ModelMalformed, "text_config is missing"),
+        (
+            nested(json!({"hidden_size": "8"})),
+            ModelMalformed,
+            "text_config.hidden_size is \"8\"; a non-negative integer is wanted",
+        ),
+        (
+            nested(json!({"model_type": "llama"})),
+            ModelUnsupported,
+            "gemma3 with a decoder of type \"llama\" is not supported",
+        ),
+        (
+            nested(json!({"use_bidirectional_attention": true})),
+            ModelUnsupported,
+            "use_bidirectional_attention is not supported",
+        ),
+        (nested(json!({"sliding_window": null})), ModelMalformed, "text_config.sliding_window is missing"),
+        (
+            nested(json!({"sliding_window_pattern": 0})),
+            ModelMalformed,
+            "text_config.sliding_window_pattern is 0; a positive integer is wanted",
+        ),
+        (
+            nested(json!({"num_hidden_layers": 1u64 << 40})),
+            ModelMalformed,
+            "number of layers is 1099511627776; 1 to 4096 is allowed",
+        ),
+        (
+            nested(json!({"query_pre_attn_scalar": 0})),
+            ModelMalformed,
+            "the scale of attention scores is inf; a finite number above 0 is wanted",
+        ),
+        (
+            nested(json!({"rope_parameters": {"full_attention": {"rope_type": "yarn"}}})),
+            ModelUnsupported,
+            "text_config.rope_parameters.full_attention of type yarn is not supported",
+        ),
+        (
+            json!({"model_type": "gemma3", "quantization_config": {"bits": 4}, "text_config": {}}),
+            ModelUnsupported,
+            "quantization_config (a quantized checkpoint) is not supported",
+        ),
+        (
+            json!({"model_type": "gemma3_text", "final_logit_softcapping": 0}),
+            ModelMalformed,
+            "the softcap of the logits is 0; a finite number above 0 is wanted",
+        ),
+        (
+            smollm3("no_rope_layers", json!([1])),
+            ModelMalformed,
+            "no_rope_layers is [1]; a list with 0 or 1 for each of the 2 layers is wanted",
+        ),
+        (
+            smollm3("layer_types", json!(["full_attention", "conv"])),
+            ModelUnsupported,
+            "layer_types with conv is not supported",
+        ),
+        (
+            smollm3("rope_parameters", json!({"partial_rotary_factor": 0.5})),
+            ModelUnsupported,
+            "partial_rotary_factor 0.5 is not supported",
+        ),
+    ] {
+        directory_case(&[("config.json", config.to_string().as_bytes())], code, &format!("DIR/config.json: {message}"));
+    }
 }
 
 #[test]
@@ -52,9 +113,9 @@ fn configurations() {
         ("model_type", Value::Null, ModelMalformed, "DIR/config.json: model_type is missing"),
         (
             "model_type",
-            json!("gemma3_text"),
+            json!("gpt2"),
             ModelUnsupported,
-            "DIR/config.json: model type gemma3_text is not supported; supported are llama, mistral, qwen2, qwen3, gemma, olmo2",
+            "DIR/config.json: model type gpt2 is not supported; supported are llama, mistral, qwen2, qwen3, gemma, gemma3, gemma3_text, olmo2, smollm3",
         ),
         (
             "architectures",

@@ -55,6 +55,9 @@ variants! {
     gemma = "gemma",
     gemma_of_the_first_release = "gemma-first-release",
     olmo_2 = "olmo2",
+    gemma_3_with_a_softcap = "gemma3-text",
+    gemma_3_nested_in_a_multimodal_model = "gemma3-nested",
+    smollm3_with_a_window_where_it_does_not_rotate = "smollm3",
 }
 
 #[test]

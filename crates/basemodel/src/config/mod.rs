@@ -141,6 +141,13 @@ impl Config<'_> {
         self.by_layer("layer_types", layers, "a type", |kind| Some(kind.as_str()? == "sliding_attention"))
     }
 
+    /// The size of the window of those layers.
+    pub(crate) fn window(&self) -> Result<usize, Error> {
+        self.size("sliding_window")?
+            .filter(|_| !self.is_null("sliding_window"))
+            .ok_or_else(|| self.missing("sliding_window"))
+    }
+
     /// For a family whose layers are all of one type: refuses a `layer_types` that says otherwise.
     pub(crate) fn refuse_layer_types(&self) -> Result<(), Error> {
         self.refuse_layer_types_but(&["full_attention"])

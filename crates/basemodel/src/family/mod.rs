@@ -1,11 +1,13 @@
 //! The model families. Each has a file with all that sets it apart.
 
 mod gemma;
+mod gemma3;
 pub(crate) mod llama;
 mod mistral;
 mod olmo2;
 mod qwen2;
 mod qwen3;
+mod smollm3;
 
 use crate::config::Config;
 use crate::{Architecture, Error, Hyperparameters};
@@ -13,8 +15,17 @@ use serde_json::Value;
 use std::fmt;
 
 /// Every supported family, in the order in which messages list them.
-static FAMILIES: &[&Family] =
-    &[&llama::LLAMA, &mistral::MISTRAL, &qwen2::QWEN2, &qwen3::QWEN3, &gemma::GEMMA, &olmo2::OLMO2];
+static FAMILIES: &[&Family] = &[
+    &llama::LLAMA,
+    &mistral::MISTRAL,
+    &qwen2::QWEN2,
+    &qwen3::QWEN3,
+    &gemma::GEMMA,
+    &gemma3::GEMMA3,
+    &gemma3::GEMMA3_TEXT,
+    &olmo2::OLMO2,
+    &smollm3::SMOLLM3,
+];
 
 /// A `model_type` of transformers.
 pub struct Family {

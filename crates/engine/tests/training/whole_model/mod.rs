@@ -31,4 +31,4 @@ macro_rules! families {
     };
 }
 
-families! { llama llama_biases mistral_window qwen2 qwen3 gemma olmo2 }
+families! { llama llama_biases mistral_window qwen2 qwen3 gemma gemma3 olmo2 }

@@ -1,7 +1,7 @@
 //! A model of every family, small and random, and its adapter.
 
 use crate::support::{ALL_LINEAR, drawn, with_olmo2_norms};
-use ballast_basemodel::{Activation, Architecture, Hyperparameters, QkNorm};
+use ballast_basemodel::{Activation, Architecture, Hyperparameters, Norms, QkNorm, Rotary};
 use ballast_engine::lora::LoraLayout;
 use ballast_engine::model::Decoder;
 use ballast_kernels::Backend;
@@ -78,6 +78,18 @@ pub(crate) fn gemma() -> Family {
         ..small()
     };
     Family { name: "gemma", architecture: model.describe(), rank: 4 }
+}
+
+/// Its layers differ as those of Gemma 3 and SmolLM3 do: in window, frequencies, and whether they rotate at all.
+pub(crate) fn gemma3() -> Family {
+    let (norms, qk_norm) = (Norms::Both, Some(QkNorm::Head));
+    let model = Hyperparameters { layers: 3, heads: 2, kv_heads: 1, norms, qk_norm, norm_unit_offset: true, ..small() };
+    let mut architecture = Architecture { logit_softcap: Some(2.0), ..model.describe() };
+    let layers = [(Some(23), Some(Rotary { theta: 300.0, ..model.rotary })), (None, None), (None, Some(model.rotary))];
+    for (attention, (window, rotary)) in architecture.attentions_mut().zip(layers) {
+        (attention.window, attention.rotary, attention.scale) = (window, rotary, 0.1);
+    }
+    Family { name: "gemma3", architecture, rank: 4 }
 }
 
 pub(crate) fn olmo2() -> Family {
