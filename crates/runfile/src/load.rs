@@ -71,7 +71,11 @@ fn merge(settings: Vec<Setting>) -> Result<RunFile, config::ConfigError> {
         let value = config::Value::deserialize(value).map_err(|error| config::ConfigError::Foreign(error.into()))?;
         builder.set_override(key.name, value)
     });
-    builder?.build()?.try_deserialize()
+    let mut run: RunFile = builder?.build()?.try_deserialize()?;
+    // `config` orders tables at random, and a template may print one.
+    run.data.template_args.sort_keys();
+    run.data.template_args.values_mut().for_each(serde_json::Value::sort_all_objects);
+    Ok(run)
 }
 
 /// Checks the names of data sets on the hub. Earlier it is not known which sources are local paths.

@@ -63,6 +63,13 @@ fn a_later_table_replaces_an_earlier_one_and_its_dates_are_text() {
 }
 
 #[test]
+fn template_variables_are_always_in_the_same_order() {
+    let resolved = set("data.template_args", "{ d = 1, c = 2, b = 3, a = [{ z = 1, y = 2, x = 3 }] }").unwrap();
+    let variables = serde_json::to_string(&resolved.run.data.template_args).unwrap();
+    assert_eq!(variables, r#"{"a":[{"x":3,"y":2,"z":1}],"b":3,"c":2,"d":1}"#);
+}
+
+#[test]
 fn a_section_within_a_section_can_be_written_in_every_way() {
     let prompts = "[safety]\nprompts = 'p'\n";
     for judge in
