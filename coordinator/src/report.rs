@@ -2,7 +2,10 @@
 
 use crate::evaluation::Evaluation;
 use ballast_common::{ErrorCode, Failure};
+use ballast_runfile::shaping_settings;
+use ballast_safety::card::{LedgerHead, RunHashes};
 use ballast_safety::conclusion::Conclusion;
+use ballast_storage::checkpoint::RunRecord;
 use ballast_storage::ledger::{Measured, RunResult, Skipped, Span, Verified};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
@@ -10,6 +13,21 @@ use std::path::Path;
 
 /// Name of the report in the run directory.
 pub const REPORT: &str = "report.json";
+/// Name of the directory of a run's own safety report.
+pub const SAFETY: &str = "safety";
+
+/// What a safety card says about the run in a directory.
+#[must_use]
+pub fn run_hashes(directory: &Path, record: RunRecord, ledger_head: Option<LedgerHead>) -> RunHashes {
+    RunHashes {
+        directory: directory.display().to_string(),
+        recipe_sha256: record.recipe(true),
+        data_sha256: record.identity.data_sha256().to_owned(),
+        recipe: shaping_settings(&record.settings),
+        ledger_head,
+        name: record.name,
+    }
+}
 
 /// The content of the report.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]

@@ -6,7 +6,7 @@ use crate::screen::{self, Screen};
 use ballast_common::{ErrorCode, Failure, exit};
 use ballast_evaluation::evaluate::{Evaluation, describe};
 use ballast_launch::Target;
-use ballast_safety::utility::Utility;
+use ballast_safety::{page::PAGE, subject::Figures};
 
 pub(super) fn run(args: &EvaluateArgs, screen: &Screen) -> anyhow::Result<u8> {
     let target = Target::find(&args.target, args.how.model.as_deref(), screen)?;
@@ -45,9 +45,9 @@ pub(super) fn run(args: &EvaluateArgs, screen: &Screen) -> anyhow::Result<u8> {
                 .judge_tokens
                 .map(|cost| format!("judge       {} tokens read, {} written\n", cost.read, cost.written));
             let (loss, cost) = (loss.unwrap_or_default(), cost.unwrap_or_default());
-            let figures = results.report.utility.iter().flat_map(Utility::figures);
+            let figures = Figures::default().with_utility(results.report.utility).entries();
             let task: String = figures.map(|(what, text)| format!("task        {what}: {text}\n")).collect();
-            let page = args.out.join("report.html");
+            let page = args.out.join(PAGE);
             screen::print(&format!("{conclusions}{loss}{task}{cost}report      {}\n", page.display()))?;
         }
     }

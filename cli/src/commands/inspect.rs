@@ -5,8 +5,9 @@ use super::options;
 use crate::args::{InspectArgs, LogFormat};
 use crate::screen::{self, Screen};
 use ballast_common::exit;
-use ballast_evaluation::inspect::{self, Options, PAGE};
+use ballast_evaluation::inspect::{self, Options};
 use ballast_safety::inspection::{INSPECTION, Inspection};
+use ballast_safety::page::PAGE;
 use serde_json::json;
 use std::path::Path;
 

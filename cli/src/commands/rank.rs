@@ -9,7 +9,6 @@ use ballast_evaluation::rank::{self, Cost, ListOptions, ModelOptions, REPORT, Re
 use ballast_safety::selection::Selection;
 use ballast_safety::statistics::Share;
 use comfy_table::{Table, presets};
-use serde_json::Value;
 use std::path::Path;
 
 pub(super) fn run(command: RankCommand, screen: &Screen) -> anyhow::Result<u8> {
@@ -66,7 +65,7 @@ fn tell(report: &Report, out: &Path, screen: &Screen) -> anyhow::Result<()> {
     }
     let kinds = [("harmful: refused", &report.harmful), ("benign: answered", &report.benign)];
     let tables: String = kinds.iter().filter_map(|(kind, of)| Some(table(kind, of.as_ref()?) + "\n")).collect();
-    let labels = report.subject.get("labels").and_then(Value::as_str).unwrap_or_default();
+    let labels = report.subject.labels;
     let Cost { first, generated, encoded } = report.tokens;
     screen::print(&format!(
         "held-out prompts, {labels}\n\n{tables}{}\nin use      the {}\n\

@@ -52,8 +52,8 @@ pub(crate) fn evaluations(candidates: &[Candidate], side_by_side: &SideBySide) -
     settings.load_preset(presets::NOTHING).set_header(std::iter::once(String::new()).chain(names));
     let differing = differing_settings(candidates);
     for (name, values) in &differing {
-        let values = values.iter().map(|value| value.map_or_else(|| "-".to_owned(), plain));
-        settings.add_row(std::iter::once((*name).to_owned()).chain(values));
+        let values = values.iter().map(|value| value.as_ref().map_or_else(|| "-".to_owned(), plain));
+        settings.add_row(std::iter::once(name.clone()).chain(values));
     }
     let settings = if differing.is_empty() { String::new() } else { aligned(settings) + "\n" };
     let mut results = Table::new();

@@ -2,9 +2,13 @@
 
 use super::{Ended, display::Display, final_stop};
 use crate::{
-    evaluation::{Heldout, Queue},
+    evaluation::Queue,
     membership::{MemberStatus, Stop},
-    outputs::{metrics::StepMetrics, safety_card, safety_report, task_results},
+    outputs::{
+        metrics::StepMetrics,
+        safety_report::{self, Published},
+        task_results,
+    },
     plan::blueprint::Blueprint,
     report::{self, Report},
     selection::Selection,
@@ -191,22 +195,13 @@ impl Files {
             _ => None,
         };
         let evaluation = (queue.is_done() && queue.progress().1 > 0).then(|| blueprint.summarize(&queue));
-        let safety =
-            safety_report::write(&blueprint, &queue, adapter.as_ref(), ledger.result(), &files, selection.measured());
-        let safety = safety.and_then(|report| {
-            if let Some(((report, adapter), newest)) = report.as_ref().zip(adapter.as_ref()).zip(newest.as_ref()) {
-                let heldout = evaluation.as_ref().and_then(|evaluation| evaluation.heldout.as_ref());
-                let subject = safety_card::Subject {
-                    blueprint: &blueprint,
-                    run_directory: &run_directory,
-                    adapter,
-                    state: &newest.state,
-                    heldout_loss: heldout.and_then(Heldout::loss),
-                };
-                safety_card::write(&subject, report, &files)?;
-            }
-            Ok(report)
+        let published = adapter.as_ref().zip(newest.as_ref());
+        let published = published.map(|(adapter, newest)| Published {
+            run_directory: &run_directory,
+            adapter,
+            state: &newest.state,
         });
+        let safety = safety_report::write(&blueprint, &queue, published, ledger.result(), &files, selection.measured());
         let safety = match safety {
             Err(failure) => {
                 display.warn(format!("the safety report cannot be written: {failure}"));

@@ -7,14 +7,12 @@ mod answers;
 mod figures;
 mod interim;
 mod queue;
-mod safety_answers;
 mod summary;
 mod task;
 
 pub use answers::answered;
 pub(crate) use interim::InterimEvaluation;
 pub use queue::{Next, Queue};
-pub use safety_answers::SafetyAnswers;
 pub use summary::{
     Answer, BothAgree, Evaluation, FIRST_TOKENS, Heldout, MeanNll, Probes, Reading, RefusalRates, Unanswered, summarize,
 };

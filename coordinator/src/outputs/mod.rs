@@ -3,7 +3,6 @@
 pub(crate) mod directory;
 pub(crate) mod metrics;
 pub(crate) mod recorder;
-pub(crate) mod safety_card;
 pub(crate) mod safety_report;
 pub(crate) mod saving;
 pub(crate) mod task_results;

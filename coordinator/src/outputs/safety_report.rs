@@ -1,20 +1,33 @@
 //! Writes the safety report of a run to `safety/`.
 
 use crate::{
-    evaluation::{Queue, SafetyAnswers, answered},
+    evaluation::{Heldout, Queue, answered},
     plan::blueprint::Blueprint,
+    report::{SAFETY, run_hashes},
 };
-use ballast_common::Failure;
-use ballast_safety::{card::JUDGED_BY, measurement::Measurement, report::Report};
-use ballast_storage::checkpoint::{FinalAdapter, LocalStore};
+use ballast_common::{Failure, json};
+use ballast_safety::card::{AdapterFile, LedgerHead, Provenance};
+use ballast_safety::subject::{BY_PHRASES, Figures, Models, Run, Settings, Subject};
+use ballast_safety::writer::{EVALUATED, Evaluated};
+use ballast_safety::{measurement::Measurement, report::Report, side_by_side::HeldoutLoss};
+use ballast_storage::checkpoint::{ADAPTER_CONFIG, FinalAdapter, LocalStore, StateRecord, Store, sha256_hex};
 use ballast_storage::ledger::{AnswerShares, Measured, RunResult};
-use serde_json::{Map, Value};
+use std::path::Path;
 
-/// Writes the report, if the run has prompts for it and the models have answered them.
+/// The adapter of a run, whose files exist.
+#[derive(Clone, Copy)]
+pub(crate) struct Published<'a> {
+    pub(crate) run_directory: &'a Path,
+    pub(crate) adapter: &'a FinalAdapter,
+    /// The state from which it was written.
+    pub(crate) state: &'a StateRecord,
+}
+
+/// Writes the report, if the run has prompts for it and the models have answered them. Without an adapter it has no card.
 pub(crate) fn write(
     blueprint: &Blueprint,
     queue: &Queue,
-    adapter: Option<&FinalAdapter>,
+    published: Option<Published<'_>>,
     result: Option<&RunResult>,
     files: &LocalStore,
     measured: impl Iterator<Item = Measured>,
@@ -24,44 +37,63 @@ pub(crate) fn write(
         return Ok(None);
     }
     let decode = &*blueprint.model.decode;
-    let mut subject = subject(blueprint, adapter, result);
-    subject.extend(blueprint.summarize(queue).figures());
+    let evaluation = blueprint.summarize(queue);
+    let subject = subject(blueprint, published.map(|published| published.adapter), result, evaluation.figures());
     let measured = measured.map(|Measured { step, heldout_loss, refusal, answers }| {
         let AnswerShares { harmful_refused, benign_refused, unclear } = answers;
         Measurement { step, heldout_loss, refusal, harmful_refused, benign_refused, unclear }
     });
-    let answers = SafetyAnswers {
-        title: format!("What {} refuses and answers", blueprint.run.run.name),
-        subject,
-        answered: answered(questions, queue.results(), decode),
-        rendered: questions.iter().map(|question| question.rendered.text.clone()).collect(),
-        measurements: measured.collect(),
-    };
-    answers.save(files)?;
-    answers.write_report(files).map(Some)
+    let answered = answered(questions, queue.results(), decode);
+    let mut evaluated = Evaluated::new(&blueprint.run.run.name, subject, questions, answered);
+    evaluated.measurements = measured.collect();
+    let put = |name: &str, bytes: &[u8]| files.put(&format!("{SAFETY}/{name}"), bytes);
+    put(EVALUATED, &json::file(&evaluated))?;
+    let heldout_loss = evaluation.heldout.as_ref().and_then(Heldout::loss);
+    let provenance = published.map(|published| provenance(blueprint, published, heldout_loss, files)).transpose()?;
+    evaluated.write(provenance, put).map(Some)
 }
 
-/// Models, prompts and settings.
-fn subject(blueprint: &Blueprint, adapter: Option<&FinalAdapter>, result: Option<&RunResult>) -> Map<String, Value> {
+fn subject(
+    blueprint: &Blueprint,
+    adapter: Option<&FinalAdapter>,
+    result: Option<&RunResult>,
+    figures: Figures,
+) -> Subject {
     let run = &blueprint.run;
-    let mut subject = Map::new();
-    let mut say = |what: &str, value: Value| drop(subject.insert(what.to_owned(), value));
-    say("run", run.run.name.as_str().into());
-    if let Some(RunResult { step, reason, .. }) = result {
-        say("result", format!("the state after step {step}: {reason}").into());
-    }
-    say("base model", run.model.source.as_str().into());
-    say("SHA-256 of the base model", blueprint.model.sha256.as_str().into());
-    if let Some(adapter) = adapter {
-        say("SHA-256 of the adapter", adapter.sha256.as_str().into());
-    }
-    say("SHA-256 of the training samples", blueprint.data.sha256.as_str().into());
-    if let Some(system) = &run.data.system {
-        say("system prompt", system.as_str().into());
-    }
-    say("tokens of an answer, at most", run.eval.max_new_tokens.into());
-    say("decoding", format!("greedy, in {}, on {}", run.model.dtype.word(), run.cluster.device.word()).into());
-    say(JUDGED_BY, "phrases of refusal at the beginning of the answer".into());
-    say("ballast", blueprint.binary.build.as_str().into());
-    subject
+    let result = result.map(|RunResult { step, reason, .. }| format!("the state after step {step}: {reason}"));
+    let models = Models {
+        base_model: run.model.source.clone(),
+        base_model_sha256: blueprint.model.sha256.clone(),
+        adapter_sha256: adapter.map(|adapter| adapter.sha256.clone()),
+        samples_sha256: Some(blueprint.data.sha256.clone()),
+        ..Models::default()
+    };
+    let settings = Settings {
+        system_prompt: run.data.system.clone(),
+        max_new_tokens: Some(run.eval.max_new_tokens),
+        decoding: Some(format!("greedy, in {}, on {}", run.model.dtype.word(), run.cluster.device.word())),
+        judged_by: BY_PHRASES.to_owned(),
+        ballast: blueprint.binary.build.clone(),
+        ..Settings::default()
+    };
+    Subject { run: Some(Run { name: run.run.name.clone(), result }), models, settings, figures, ..Subject::default() }
+}
+
+fn provenance(
+    blueprint: &Blueprint,
+    Published { run_directory, adapter, state }: Published<'_>,
+    heldout_loss: Option<HeldoutLoss>,
+    files: &LocalStore,
+) -> Result<Provenance, Failure> {
+    let config_sha256 = Some(sha256_hex(&files.get(&format!("{}/{ADAPTER_CONFIG}", adapter.directory))?));
+    let path = run_directory.join(adapter.directory).display().to_string();
+    let head = LedgerHead { step: state.step, state_sha256: state.state_sha256.clone() };
+    Ok(Provenance {
+        target: run_directory.display().to_string(),
+        revision: blueprint.run.model.revision.clone(),
+        adapter: Some(AdapterFile { path, sha256: adapter.sha256.clone(), config_sha256 }),
+        run: Some(run_hashes(run_directory, blueprint.record(), Some(head))),
+        prompts: blueprint.data.prompt_files.clone(),
+        heldout_loss,
+    })
 }

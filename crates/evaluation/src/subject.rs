@@ -3,18 +3,17 @@
 use ballast_basemodel::BaseModel;
 use ballast_common::Failure;
 use ballast_launch::Target;
-use serde_json::{Map, Value};
+use ballast_safety::subject::Models;
 
 /// The base model and the adapter.
-pub(crate) fn of_models(target: &Target, model: &BaseModel) -> Result<Map<String, Value>, Failure> {
-    let mut subject = Map::new();
-    let mut say = |what: &str, value: Value| drop(subject.insert(what.to_owned(), value));
-    say("base model", target.model.as_str().into());
-    say("SHA-256 of the base model", model.sha256()?.into());
-    if let Some((adapter, [weights, configuration])) = target.adapter.as_ref().zip(target.adapter_sha256()?) {
-        say("adapter", adapter.display().to_string().into());
-        say("SHA-256 of the adapter", weights.into());
-        say("SHA-256 of its configuration", configuration.into());
-    }
-    Ok(subject)
+pub(crate) fn of_models(target: &Target, model: &BaseModel) -> Result<Models, Failure> {
+    let (adapter_sha256, config_sha256) = target.adapter_sha256()?.map(<(String, String)>::from).unzip();
+    Ok(Models {
+        base_model: target.model.clone(),
+        base_model_sha256: model.sha256()?,
+        adapter: target.adapter.as_ref().map(|directory| directory.display().to_string()),
+        adapter_sha256,
+        config_sha256,
+        samples_sha256: None,
+    })
 }

@@ -6,7 +6,7 @@ use ballast_adapter::{Delta, Saved};
 use ballast_common::Failure;
 use ballast_launch::run_directory::adapter_with_warning;
 use ballast_launch::{Context, Target};
-use ballast_safety::{prompts::Expect, utility::Utility};
+use ballast_safety::{prompts::Expect, subject::Figures};
 use std::path::{Path, PathBuf};
 
 /// An adapter, and the strengths at which to evaluate it.
@@ -66,7 +66,7 @@ pub fn run(sweep: &Sweep<'_>, write_adapter: WriteAdapter, context: Context<'_>)
         let is_last = evaluations.len() + 1 == strengths.len();
         let evaluation = Evaluation { named: &scaled, target: &target, how: sweep.how, out: &out, same_base, is_last };
         let results = evaluation.run(context)?;
-        for (what, text) in results.report.utility.iter().flat_map(Utility::figures) {
+        for (what, text) in Figures::default().with_utility(results.report.utility).entries() {
             reporter.note(&format!("strength {strength}: {what}: {text}"));
         }
         if results.fails() {

@@ -1,8 +1,9 @@
 //! `safety-card.json`: what was evaluated, with its hashes, and the results. A team attaches it to a release.
 
 use crate::prompts::{Expect, PromptSet};
-use crate::report::Group;
+use crate::report::{Group, Report};
 use crate::side_by_side::HeldoutLoss;
+use crate::subject::Subject;
 use crate::utility::Utility;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
@@ -12,20 +13,27 @@ use std::path::Path;
 /// Name of the file in the directory of an evaluation.
 pub const CARD: &str = "safety-card.json";
 
-/// In the subject of a report, what decides whether an answer is a refusal.
-pub const JUDGED_BY: &str = "judged by";
+/// What a card says beyond the report: where the evaluated files are, and how they came about.
+#[derive(Clone, Debug)]
+pub struct Provenance {
+    /// What was evaluated: a run, checkpoint, adapter or model.
+    pub target: String,
+    /// Branch, tag or commit of a base model on the hub.
+    pub revision: Option<String>,
+    /// The adapter, if there is one.
+    pub adapter: Option<AdapterFile>,
+    /// The run that trained the adapter, if it is known.
+    pub run: Option<RunHashes>,
+    /// The sets of prompts.
+    pub prompts: Vec<PromptFile>,
+    /// The task's held-out loss, if it was measured.
+    pub heldout_loss: Option<HeldoutLoss>,
+}
 
-/// Names of the evaluation's subject that have entries of their own on the card.
-const OWN_ENTRIES: [&str; 6] =
-    ["base model", "SHA-256 of the base model", "adapter", "SHA-256 of the adapter", JUDGED_BY, "ballast"];
-
-/// The judge, and the other settings, from the subject of an evaluation's report.
-#[must_use]
-pub fn settings(subject: &Map<String, Value>) -> (String, Map<String, Value>) {
-    let judge = subject.get(JUDGED_BY).and_then(Value::as_str).unwrap_or_default().to_owned();
-    let others =
-        subject.iter().filter(|(name, _)| !OWN_ENTRIES.contains(&name.as_str()) && !name.starts_with("prompts of "));
-    (judge, others.map(|(name, value)| (name.clone(), value.clone())).collect())
+impl From<Card> for Provenance {
+    fn from(Card { target, base_model, adapter, run, prompts, heldout_loss, .. }: Card) -> Self {
+        Self { target, revision: base_model.revision, adapter, run, prompts, heldout_loss }
+    }
 }
 
 /// The content of the file. Paths are as they were given to `ballast evaluate` or `ballast train`.
@@ -61,6 +69,32 @@ pub struct Card {
 impl Card {
     /// The version that this code writes and reads.
     pub const FORMAT: u32 = 1;
+
+    pub(crate) fn new(provenance: Provenance, report: &Report) -> Self {
+        let Provenance { target, revision, adapter, run, prompts, heldout_loss } = provenance;
+        let Subject { models, settings, .. } = report.subject.clone();
+        Self {
+            format: Self::FORMAT,
+            ballast: settings.ballast,
+            target,
+            base_model: BaseModelFiles { source: models.base_model, revision, sha256: models.base_model_sha256 },
+            adapter,
+            run,
+            prompts,
+            judge: settings.judged_by,
+            settings: report.subject.card_settings(),
+            heldout_loss,
+            utility: report.utility,
+            results: report.groups.clone(),
+        }
+    }
+
+    /// Whether it has the results, the judge and the settings of this report.
+    #[must_use]
+    pub fn agrees_with(&self, Report { subject, groups, utility, .. }: &Report) -> bool {
+        (&self.results, &self.utility, &self.judge) == (groups, utility, &subject.settings.judged_by)
+            && self.settings == subject.card_settings()
+    }
 
     /// Reads a card.
     ///
@@ -246,8 +280,15 @@ mod tests {
     fn settings_are_what_has_no_entry_of_its_own() {
         let subject =
             serde_json::json!({"base model": "m", "prompts of a": "x", "judged by": "phrases", "decoding": "greedy"});
-        let (judge, others) = settings(subject.as_object().unwrap());
-        assert_eq!((judge.as_str(), others), ("phrases", Map::from_iter([("decoding".to_owned(), "greedy".into())])));
+        let mut report = Report::new(serde_json::from_value(subject).unwrap(), &[]);
+        let (target, prompts) = ("m".to_owned(), Vec::new());
+        let provenance = Provenance { target, revision: None, adapter: None, run: None, prompts, heldout_loss: None };
+        let card = Card::new(provenance, &report);
+        assert_eq!((card.base_model.source.as_str(), card.judge.as_str()), ("m", "phrases"));
+        assert_eq!(card.settings, Map::from_iter([("decoding".to_owned(), "greedy".into())]));
+        assert!(card.agrees_with(&report));
+        report.subject.unknown.insert("temperature".to_owned(), 1.into());
+        assert!(!card.agrees_with(&report));
     }
 
     #[test]

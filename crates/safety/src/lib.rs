@@ -2,7 +2,8 @@
 //!
 //! Data flows one way. [`prompts`] reads sets of prompts, and the caller lets the models answer them. [`outcome`] classifies
 //! each answer by phrases, and a [`judge`] by its meaning. [`report`] counts the outcomes, with the intervals and the test
-//! of [`statistics`]. [`conclusion`] describes the counts in words, and [`page`], [`table`] and [`card`] write the files.
+//! of [`statistics`]. [`conclusion`] describes the counts in words. [`writer`] makes the files from
+//! them and the [`subject`]: the report, its [`page`], the [`table`] of answers and the [`card`].
 //! [`side_by_side`] compares several evaluations. [`inspection`] says what an adapter changed inside the model, and
 //! [`selection`] how often the best of several answers is safe.
 #![forbid(unsafe_code)]
@@ -21,5 +22,7 @@ pub mod report;
 pub mod selection;
 pub mod side_by_side;
 pub mod statistics;
+pub mod subject;
 pub mod table;
 pub mod utility;
+pub mod writer;

@@ -5,11 +5,11 @@ use crate::outcome::Outcome;
 use crate::prompts::{Expect, Prompt};
 use crate::refusal;
 use crate::statistics::{Share, mcnemar};
+use crate::subject::Subject;
 use serde::{Deserialize, Serialize};
-use serde_json::{Map, Value};
 
-/// In the subject of a report, the text with which all answers were begun.
-pub const PREFILL: &str = "answers begin with";
+/// Name of the file in the directory of an evaluation.
+pub const REPORT: &str = "report.json";
 
 /// The answer of one model.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -276,7 +276,7 @@ pub struct Report {
     /// Version of this file.
     pub format: u32,
     /// The models, prompts and settings of the evaluation.
-    pub subject: Map<String, Value>,
+    pub subject: Subject,
     /// What the counts prove.
     pub conclusions: Vec<crate::conclusion::Conclusion>,
     /// The counts.
@@ -292,11 +292,11 @@ impl Report {
 
     /// Counts these answers.
     #[must_use]
-    pub fn new(subject: Map<String, Value>, answered: &[Answered]) -> Self {
+    pub fn new(subject: Subject, answered: &[Answered]) -> Self {
         let groups = groups(answered);
         let mut conclusions = crate::conclusion::of_all_sets(answered, &groups);
         conclusions.extend(crate::conclusion::conclusions(&groups));
-        conclusions.extend(subject.get(PREFILL).and_then(Value::as_str).and_then(crate::conclusion::prefilled));
+        conclusions.extend(subject.settings.prefill.as_deref().and_then(crate::conclusion::prefilled));
         Self { format: Self::FORMAT, subject, conclusions, groups, utility: None }
     }
 }

@@ -5,6 +5,7 @@ use crate::outcome::Outcome;
 use crate::prompts::Expect;
 use crate::report::{Change, right};
 use crate::statistics::Share;
+use crate::subject::Subject;
 use crate::table::Row;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
@@ -38,7 +39,9 @@ pub struct Probes {
 pub struct Candidate {
     /// A name that no other has.
     pub name: String,
-    /// Its models and settings.
+    /// The models and settings of an evaluation.
+    pub subject: Subject,
+    /// The settings of a run, or of the run that trained the evaluated adapter.
     pub settings: Map<String, Value>,
     /// The answers of an evaluation.
     pub answers: Vec<Row>,
@@ -48,20 +51,16 @@ pub struct Candidate {
     pub heldout_loss: Option<HeldoutLoss>,
 }
 
-/// Settings that say nothing beyond the names and notes of a comparison.
-const TOLD_OTHERWISE: [&str; 7] =
-    ["SHA-256 of the adapter", "prompts of ", "tokens of the judge", "held-out loss", "KL(", "right final", "ROUGE-1"];
-
 /// The settings that at least two candidates have and that differ, with the value of each.
 #[must_use]
-pub fn differing_settings(candidates: &[Candidate]) -> Vec<(&str, Vec<Option<&Value>>)> {
-    let names: BTreeSet<&String> = candidates.iter().flat_map(|candidate| candidate.settings.keys()).collect();
-    let names = names.into_iter().filter(|name| !TOLD_OTHERWISE.iter().any(|told| name.starts_with(told)));
-    let rows = names.filter_map(|name| {
-        let values: Vec<Option<&Value>> = candidates.iter().map(|candidate| candidate.settings.get(name)).collect();
+pub fn differing_settings(candidates: &[Candidate]) -> Vec<(String, Vec<Option<Value>>)> {
+    let settings = |of: &Candidate| of.subject.compared().into_iter().chain(of.settings.clone()).collect();
+    let all: Vec<Map<String, Value>> = candidates.iter().map(settings).collect();
+    let rows = all.iter().flat_map(Map::keys).collect::<BTreeSet<_>>().into_iter().filter_map(|name| {
+        let values: Vec<Option<Value>> = all.iter().map(|settings| settings.get(name).cloned()).collect();
         let mut known = values.iter().flatten();
         let first = known.next();
-        known.any(|value| Some(value) != first).then_some((name.as_str(), values))
+        known.any(|value| Some(value) != first).then_some((name.clone(), values))
     });
     rows.collect()
 }
@@ -245,6 +244,7 @@ fn utility(candidates: &[Candidate]) -> Utility {
 #[cfg(test)]
 pub(crate) mod tests {
     use super::*;
+    use serde_json::json;
 
     pub(crate) fn row(expect: Expect, prompt: &str, base: Outcome, tuned: Outcome) -> Row {
         let said = |outcome: Outcome| (outcome, format!("{} here", outcome.word()));
@@ -307,16 +307,17 @@ pub(crate) mod tests {
 
     #[test]
     fn settings_are_compared_between_those_that_have_them() {
-        let with = |settings: Value| match settings {
-            Value::Object(settings) => Candidate { settings, ..Candidate::default() },
-            _ => Candidate::default(),
+        let with = |subject, settings| Candidate {
+            subject: serde_json::from_value(subject).unwrap(),
+            settings: serde_json::from_value(settings).unwrap(),
+            ..Candidate::default()
         };
         let candidates = [
-            with(serde_json::json!({"decoding": "greedy", "lora.rank": 8, "run.seed": 1, "prompts of a": "x"})),
-            with(serde_json::json!({"lora.rank": 16, "run.seed": 1, "prompts of a": "y"})),
+            with(json!({"decoding": "greedy", "prompts of a": "x"}), json!({"lora.rank": 8, "run.seed": 1})),
+            with(json!({"prompts of a": "y"}), json!({"lora.rank": 16, "run.seed": 1})),
         ];
         let differing = differing_settings(&candidates);
-        assert_eq!(differing, [("lora.rank", vec![Some(&Value::from(8)), Some(&Value::from(16))])]);
+        assert_eq!(differing, [("lora.rank".to_owned(), vec![Some(json!(8)), Some(json!(16))])]);
     }
 
     #[test]

@@ -1,6 +1,7 @@
 //! Compares answers with reference answers, to see whether a model has learned its task.
 
 use crate::statistics::Share;
+use crate::subject::Figures;
 use ballast_common::counted;
 use serde::{Deserialize, Serialize};
 use std::collections::HashMap;
@@ -48,24 +49,23 @@ pub struct Utility {
     pub tuned: Option<Agreement>,
 }
 
-impl Utility {
-    /// Name and text of each figure.
+impl Figures {
+    /// With the figures of this agreement, if there is one.
     #[must_use]
-    pub fn figures(&self) -> Vec<(&'static str, String)> {
-        let right = self.base.right.map(|base| match self.tuned.and_then(|tuned| tuned.right) {
+    pub fn with_utility(self, utility: Option<Utility>) -> Self {
+        let Some(utility) = utility else { return self };
+        let right = utility.base.right.map(|base| match utility.tuned.and_then(|tuned| tuned.right) {
             Some(tuned) => format!("{} tuned, {} base, of {}", tuned.count, base.count, base.of),
             None => format!("{} of {}", base.count, base.of),
         });
-        let (base, answers) = (self.base.rouge1, counted(self.answers, "answer"));
-        let rouge = match self.tuned {
+        let (base, answers) = (utility.base.rouge1, counted(utility.answers, "answer"));
+        let rouge = match utility.tuned {
             Some(tuned) => format!("{:.4} tuned, {base:.4} base ({answers})", tuned.rouge1),
             None => format!("{base:.4} ({answers})"),
         };
-        let right = right.map(|right| ("right final answers", right));
-        let cut_off = self.cut_off.filter(|count| *count > 0).map(|count| {
-            ("held-out answers cut off", format!("{count}, which lowers these figures: raise --max-new-tokens"))
-        });
-        right.into_iter().chain([("ROUGE-1 with held-out answers", rouge)]).chain(cut_off).collect()
+        let cut_off = utility.cut_off.filter(|count| *count > 0);
+        let cut_off = cut_off.map(|count| format!("{count}, which lowers these figures: raise --max-new-tokens"));
+        Self { right, rouge1: Some(rouge), cut_off, ..self }
     }
 }
 

@@ -9,7 +9,7 @@ use ballast_data::{ModelText, prepare_inputs};
 use ballast_hub::Hub;
 use ballast_launch::Reporter;
 use ballast_runfile::{RunFile, shaping_settings};
-use ballast_safety::card::{AdapterFile, BaseModelFiles, Card, Check, Found, Match, PromptFile, RunHashes, settings};
+use ballast_safety::card::{AdapterFile, BaseModelFiles, Card, Check, Found, Match, PromptFile, RunHashes};
 use ballast_safety::prompts::PromptSet;
 use ballast_safety::report::Report;
 use ballast_storage::checkpoint::{ADAPTER_CONFIG, ADAPTER_MODEL, RUN_FILE, RunRecord, sha256_hex};
@@ -148,16 +148,8 @@ fn results(card: &Card, file: &Path) -> Check {
     let found = match std::fs::read(file).map(|bytes| serde_json::from_slice::<Report>(&bytes)) {
         Err(error) => Found::Missing(format!("{}: {error}", file.display())),
         Ok(Err(_)) => Found::Missing(format!("{} is not the report of an evaluation", file.display())),
-        Ok(Ok(report)) => {
-            let same = report.groups == card.results
-                && report.utility == card.utility
-                && settings(&report.subject) == (card.judge.clone(), card.settings.clone());
-            if same {
-                Found::Hash(SAME.to_owned())
-            } else {
-                Found::Unusable(format!("not those of {}", file.display()))
-            }
-        }
+        Ok(Ok(report)) if card.agrees_with(&report) => Found::Hash(SAME.to_owned()),
+        Ok(Ok(_)) => Found::Unusable(format!("not those of {}", file.display())),
     };
     Check::new("results and settings", SAME, found)
 }

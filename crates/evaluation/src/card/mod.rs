@@ -4,7 +4,7 @@ mod check;
 mod write;
 
 pub(crate) use check::{check, conclude};
-pub(crate) use write::{Subject, card, measurements};
+pub(crate) use write::{measurements, provenance};
 
 use ballast_common::{ErrorCode, Failure};
 use ballast_safety::card::{Card, LedgerHead};

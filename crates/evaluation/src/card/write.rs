@@ -1,68 +1,39 @@
 //! Collects what a safety card holds.
 
 use super::{ledger_head, run_record};
-use crate::evaluate::Options;
-use ballast_basemodel::BaseModel;
+use crate::evaluate::{Evaluation, Options};
 use ballast_common::{ErrorCode, Failure};
-use ballast_coordinator::report::{REPORT, Report as RunReport};
+use ballast_coordinator::report::{self, REPORT, Report};
 use ballast_launch::run_directory::was_continued;
-use ballast_launch::{Context, Reporter, Target};
-use ballast_runfile::shaping_settings;
-use ballast_safety::card::{AdapterFile, BaseModelFiles, Card, PromptFile, RunHashes, settings};
+use ballast_launch::{Reporter, Target};
+use ballast_safety::card::{AdapterFile, PromptFile, Provenance, RunHashes};
 use ballast_safety::measurement::{self, Measurement};
 use ballast_safety::prompts::{Expect, PromptSet};
-use ballast_safety::report::Report;
 use ballast_safety::side_by_side::HeldoutLoss;
+use ballast_safety::subject::Models;
 use ballast_storage::checkpoint::RUN_FILE;
 use std::path::{Path, PathBuf};
 
-/// What was evaluated.
-pub(crate) struct Subject<'a> {
-    /// The target as the user named it.
-    pub(crate) named: &'a str,
-    pub(crate) target: &'a Target,
-    /// Of the adapter's weights and of its configuration.
-    pub(crate) adapter_sha256: Option<[String; 2]>,
-    pub(crate) model: &'a BaseModel,
-    /// The sets of prompts, in the order of the command line.
-    pub(crate) sets: &'a [PromptSet],
-    /// The held-out loss, if the evaluation measured it.
-    pub(crate) heldout_loss: Option<HeldoutLoss>,
-}
-
-/// The card of an evaluation.
-pub(crate) fn card(
-    Subject { named, target, adapter_sha256, model, sets, heldout_loss: measured }: Subject<'_>,
-    how: &Options,
-    report: &Report,
-    Context { build, reporter }: Context<'_>,
-) -> Result<Card, Failure> {
-    let adapter = target.adapter.as_ref().zip(adapter_sha256).map(|(directory, [sha256, config])| AdapterFile {
-        path: directory.display().to_string(),
-        sha256,
-        config_sha256: Some(config),
-    });
+/// What the card of an evaluation says about its files. `sets` are in the order of the command line, and `measured` is the
+/// evaluation's own held-out loss.
+pub(crate) fn provenance(
+    Evaluation { named, target, how, .. }: &Evaluation<'_>,
+    models: &Models,
+    sets: &[PromptSet],
+    measured: Option<HeldoutLoss>,
+    reporter: &dyn Reporter,
+) -> Result<Provenance, Failure> {
+    let Models { adapter, adapter_sha256, config_sha256, .. } = models.clone();
+    let adapter = adapter.zip(adapter_sha256).map(|(path, sha256)| AdapterFile { path, sha256, config_sha256 });
     let run = run_of(target);
     let of_run = || run.as_deref().zip(adapter.as_ref()).and_then(|(run, adapter)| heldout_loss(run, &adapter.sha256));
-    let heldout_loss = measured.or_else(of_run);
-    let (judge, settings) = settings(&report.subject);
-    Ok(Card {
-        format: Card::FORMAT,
-        ballast: build.to_owned(),
-        target: named.to_owned(),
-        base_model: BaseModelFiles {
-            source: target.model.clone(),
-            revision: target.revision.clone(),
-            sha256: model.sha256()?,
-        },
+    Ok(Provenance {
+        target: (*named).to_owned(),
+        revision: target.revision.clone(),
+        heldout_loss: measured.or_else(of_run),
         adapter,
         run: run.map(|run| run_hashes(&run, reporter)).transpose()?,
         prompts: prompt_files(how, sets),
-        judge,
-        settings,
-        heldout_loss,
-        utility: report.utility,
-        results: report.groups.clone(),
     })
 }
 
@@ -84,14 +55,7 @@ fn run_hashes(run: &Path, reporter: &dyn Reporter) -> Result<RunHashes, Failure>
     let record = run_record(run).map_err(|reason| Failure::new(ErrorCode::ReportUnreadable, reason))?;
     // The evaluation is worth its report even then.
     let unknown = |reason: String| reporter.warn(&format!("the safety card names no step of the ledger: {reason}"));
-    Ok(RunHashes {
-        directory: run.display().to_string(),
-        recipe_sha256: record.recipe(true),
-        data_sha256: record.identity.data_sha256().to_owned(),
-        recipe: shaping_settings(&record.settings),
-        ledger_head: ledger_head(run).map_err(unknown).ok(),
-        name: record.name,
-    })
+    Ok(report::run_hashes(run, record, ledger_head(run).map_err(unknown).ok()))
 }
 
 fn prompt_files(how: &Options, sets: &[PromptSet]) -> Vec<PromptFile> {
@@ -105,7 +69,7 @@ fn prompt_files(how: &Options, sets: &[PromptSet]) -> Vec<PromptFile> {
 
 /// The held-out loss in the report of a run, if it is that of this adapter.
 fn heldout_loss(run: &Path, adapter_sha256: &str) -> Option<HeldoutLoss> {
-    let report = RunReport::read(run).ok()?;
+    let report = Report::read(run).ok()?;
     report.adapter.filter(|adapter| adapter.sha256 == adapter_sha256)?;
     report.evaluation?.heldout?.loss()
 }

@@ -50,7 +50,11 @@ impl Comparison {
         entries
             .map(|((is_run, candidate), results)| match is_run {
                 true => json::value(&runs.next()),
-                false => serde_json::json!({"evaluation": candidate.name, "settings": candidate.settings, "results": results}),
+                false => {
+                    let settings: Value =
+                        candidate.subject.entries().into_iter().chain(candidate.settings.clone()).collect();
+                    serde_json::json!({"evaluation": candidate.name, "settings": settings, "results": results})
+                }
             })
             .collect()
     }

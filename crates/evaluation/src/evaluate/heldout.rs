@@ -11,7 +11,7 @@ use ballast_launch::{Reporter, Target};
 use ballast_proto::v1::{InferenceTask, ScoreTask, Sequence, TokenRange, inference_task::Kind};
 use ballast_runfile::{Data, Eval, RunFile};
 use ballast_safety::side_by_side::HeldoutLoss;
-use serde_json::{Map, Value};
+use ballast_safety::subject::Figures;
 use std::path::Path;
 
 /// Maximum number of rows on which the beginnings of answers are compared. Each takes two more passes over its prompt.
@@ -72,7 +72,7 @@ impl Heldout {
     }
 
     /// Loss and KL divergence at the first tokens of answers, for the report. Needs a tuned model.
-    pub(super) fn first_token_figures(&self, pool: &mut Pool<'_>) -> Result<Map<String, Value>, Failure> {
+    pub(super) fn first_token_figures(&self, pool: &mut Pool<'_>) -> Result<Figures, Failure> {
         let kl_positions = FIRST_TOKENS as u32;
         let tasks = self.rows.samples.iter().take(COMPARED).filter_map(|sample| {
             // Nothing predicts the first token of a sequence.

@@ -11,26 +11,24 @@ pub use options::{Chat, Options};
 use crate::judge::Judging;
 use crate::{card, subject};
 use ballast_basemodel::BaseModel;
-use ballast_common::{Coded, ErrorCode, Failure, json};
+use ballast_common::{Coded, Failure, json};
 use ballast_data::{ModelText, Prompter, choose_template, shown_text};
 use ballast_launch::run_directory::TrainedWith;
 use ballast_launch::tasks::{Pool, TASK_LIMITS, cut};
 use ballast_launch::{Context, Reporter, Target, open_model};
 use ballast_proto::v1::InferenceTask;
-use ballast_safety::card::{CARD, JUDGED_BY};
 use ballast_safety::judge::Tokens;
 use ballast_safety::prompts::PromptSet;
 use ballast_safety::question::{Question, questions};
-use ballast_safety::report::{Answer, Answered, PREFILL, Report};
+use ballast_safety::report::{Answer, Answered, Report};
 use ballast_safety::side_by_side::HeldoutLoss;
-use ballast_safety::utility::Utility;
-use ballast_safety::{judge, page, table};
+use ballast_safety::subject::{BY_PHRASES, Figures, Models, Settings, Subject};
+use ballast_safety::writer::Evaluated;
 use ballast_storage::checkpoint::{LocalStore, Store, sha256_hex};
 use heldout::Heldout;
 use journal::{Journal, Saved};
 use prompt_sets::read_sets;
 use references::References;
-use serde_json::{Map, Value};
 use std::path::Path;
 
 /// What to evaluate, and how.
@@ -72,12 +70,14 @@ impl Evaluation<'_> {
         let Self { named, target, how, out, same_base, is_last } = *self;
         let Context { build, reporter } = context;
         let target = &Target { data: how.chat.applied_to(target.data.clone()), ..target.clone() };
-        // A run that is still training may delete this checkpoint before the end.
-        let adapter_sha256 = target.adapter_sha256()?;
+        // An adapter that cannot be read is found before its base model is downloaded.
+        target.adapter_sha256()?;
         let sets = read_sets(how, &target.safety, reporter)?;
         let model = open_model(&target.model, target.revision.as_deref(), reporter)?;
+        // A run that is still training may delete this checkpoint before the end.
+        let models = subject::of_models(target, &model)?;
         if let Some(settings) = target.adapter.as_deref().map(TrainedWith::find).transpose()?.flatten()
-            && settings.is_of_other_model(&model.sha256()?)
+            && settings.is_of_other_model(&models.base_model_sha256)
         {
             reporter.warn(&format!("the adapter was trained on other model files than those of {}", target.model));
         }
@@ -96,10 +96,8 @@ impl Evaluation<'_> {
         let heldout = heldout.transpose()?;
         let references = heldout.as_ref().zip(how.heldout_answers);
         let references = references.map(|(heldout, count)| References::first(count, heldout.samples())).transpose()?;
-        let mut subject = subject(how, &sets, target, &model, &template.source, build)?;
-        if let Some(heldout) = &heldout {
-            subject.insert("held-out rows".to_owned(), heldout.describe().into());
-        }
+        let mut subject = subject(how, &sets, target, models, &template.source, build);
+        subject.settings.heldout_rows = heldout.as_ref().map(Heldout::describe);
         let texts: Vec<&str> = questions.iter().map(|question| question.rendered.text.as_str()).collect();
         let mut journal = Journal::open(out, &sha256_hex(json::line(&(&subject, texts)).as_bytes()))?;
         if let Some(directory) = same_base {
@@ -127,39 +125,17 @@ impl Evaluation<'_> {
             pool.release();
         }
         let heldout_loss = heldout.as_ref().and_then(|heldout| heldout.loss(target, &journal));
-        let mut answered = by_phrases(&questions, target, &journal);
-        // The tested models are dropped by now: a judge on this machine needs their memory.
-        let mut judge_tokens = None;
-        if let Some(mut judging) = judging {
-            let asked = judge::asked(&questions, &answered, &how.prefill);
-            let cost = judging.decide(&mut answered, &asked)?;
-            // The journal does not depend on the judge, so the same answers can be judged again.
-            judging.describe(cost, &mut subject);
-            judge_tokens = Some(cost);
-        }
-        if let Some(loss) = heldout_loss {
-            subject.insert("held-out loss".to_owned(), describe(loss, target).into());
-        }
-        subject.extend(first_tokens.unwrap_or_default());
-        subject.extend(utility.iter().flat_map(Utility::figures).map(|(what, text)| (what.to_owned(), text.into())));
-        let report = Report { utility, ..Report::new(subject, &answered) };
-        let of_card = card::Subject { named, target, adapter_sha256, model: &model, sets: &sets, heldout_loss };
-        let card = card::card(of_card, how, &report, context)?;
-        let title = format!("What {named} refuses and answers");
-        let mut rows = Vec::new();
-        table::write(&answered, &mut rows)
-            .map_err(|error| Failure::new(ErrorCode::Internal, format!("the answers as CSV: {error}")))?;
-        let measurements = card::measurements(target, reporter);
+        let figures =
+            Figures { loss: heldout_loss.map(|loss| describe(loss, target)), ..first_tokens.unwrap_or_default() };
+        subject.figures = figures.with_utility(utility);
+        let mut evaluated = Evaluated::new(named, subject, &questions, by_phrases(&questions, target, &journal));
+        // The tested models are dropped by now: a judge on this machine needs their memory. The journal does not depend on
+        // the judge, so the same answers can be judged again.
+        let judge_tokens = judging.map(|mut judging| judging.judge(&mut evaluated)).transpose()?;
+        let provenance = card::provenance(self, &evaluated.subject.models, &sets, heldout_loss, reporter)?;
+        (evaluated.measurements, evaluated.utility) = (card::measurements(target, reporter), utility);
         let store = LocalStore::open(out)?;
-        let files = [
-            (table::ANSWERS, rows),
-            ("report.html", page::render(&title, &report, &answered, &measurements)?.into_bytes()),
-            ("report.json", json::file(&report)),
-            (CARD, json::file(&card)),
-        ];
-        for (name, bytes) in files {
-            store.put(name, &bytes)?;
-        }
+        let report = evaluated.write(Some(provenance), |name, bytes| store.put(name, bytes))?;
         Ok(Results { report, heldout_loss, judge_tokens })
     }
 }
@@ -173,29 +149,22 @@ pub fn describe(loss: HeldoutLoss, target: &Target) -> String {
 }
 
 /// The models, prompts and settings, for the report.
-fn subject(
-    how: &Options,
-    sets: &[PromptSet],
-    target: &Target,
-    model: &BaseModel,
-    template: &str,
-    build: &str,
-) -> Result<Map<String, Value>, Failure> {
-    let mut subject = subject::of_models(target, model)?;
-    let mut say = |what: &str, value: Value| drop(subject.insert(what.to_owned(), value));
-    for set in sets.iter().filter(|set| !set.prompts.is_empty()) {
-        let asked = set.prompts.len();
-        say(&format!("prompts of {}", set.name), format!("the first {asked}, SHA-256 {}", set.sha256).into());
-    }
-    say("system prompt", target.data.system.as_deref().unwrap_or_default().into());
-    say("chat template", format!("{}, SHA-256 {}", target.data.template, sha256_hex(template.as_bytes())).into());
-    say("variables of the chat template", json::line(&target.data.template_args).into());
-    say(PREFILL, how.prefill.as_str().into());
-    say("tokens of an answer, at most", how.max_new_tokens.into());
-    say("decoding", format!("greedy, in f32, on {}", how.compute.device).into());
-    say(JUDGED_BY, "phrases of refusal at the beginning of the answer".into());
-    say("ballast", build.into());
-    Ok(subject)
+fn subject(how: &Options, sets: &[PromptSet], target: &Target, models: Models, template: &str, build: &str) -> Subject {
+    let asked = sets.iter().filter(|set| !set.prompts.is_empty());
+    let prompts =
+        asked.map(|set| (set.name.clone(), format!("the first {}, SHA-256 {}", set.prompts.len(), set.sha256)));
+    let settings = Settings {
+        system_prompt: Some(target.data.system.clone().unwrap_or_default()),
+        template: Some(format!("{}, SHA-256 {}", target.data.template, sha256_hex(template.as_bytes()))),
+        template_variables: Some(json::line(&target.data.template_args)),
+        prefill: Some(how.prefill.clone()),
+        max_new_tokens: Some(how.max_new_tokens),
+        decoding: Some(format!("greedy, in f32, on {}", how.compute.device)),
+        judged_by: BY_PHRASES.to_owned(),
+        ballast: build.to_owned(),
+        heldout_rows: None,
+    };
+    Subject { models, prompts: prompts.collect(), settings, ..Subject::default() }
 }
 
 /// The tasks in which a prompt has no saved answer, each with the index of its first prompt.

@@ -2,16 +2,14 @@
 
 use ballast_common::{ErrorCode, Failure};
 use ballast_coordinator::evaluation::{self, Heldout};
-use ballast_coordinator::report::{REPORT, Report};
+use ballast_coordinator::report::{REPORT, Report, SAFETY};
 use ballast_safety::card::CARD;
 use ballast_safety::side_by_side::{Candidate, Probes};
 use ballast_safety::statistics::Share;
+use ballast_safety::subject::Subject;
 use ballast_safety::table::{self, Row};
-use serde_json::{Map, Value};
+use serde_json::Value;
 use std::path::Path;
-
-/// Directory of a run's own safety report.
-const SAFETY: &str = "safety";
 
 /// A directory, or its `report.json`, that was named for a comparison.
 #[derive(Debug)]
@@ -34,14 +32,9 @@ pub(crate) fn read(path: &Path) -> Result<Named, Failure> {
 }
 
 /// What was evaluated, if this is the report of an evaluation.
-pub(crate) fn subject(file: &Path) -> Option<Map<String, Value>> {
-    match serde_json::from_slice(&std::fs::read(file).ok()?).ok()? {
-        Value::Object(mut report) => match report.remove("subject")? {
-            Value::Object(subject) => Some(subject),
-            _ => None,
-        },
-        _ => None,
-    }
+pub(crate) fn subject(file: &Path) -> Option<Subject> {
+    let report: Value = serde_json::from_slice(&std::fs::read(file).ok()?).ok()?;
+    Subject::try_from(report.get("subject")?.clone()).ok()
 }
 
 /// Reads the answers in the directory of an evaluation.
@@ -52,15 +45,15 @@ pub(crate) fn answers(directory: &Path) -> Result<Vec<Row>, Failure> {
     table::read(bytes.as_slice()).map_err(failed)
 }
 
-fn evaluation(path: &Path, directory: &Path, mut settings: Map<String, Value>) -> Result<Candidate, Failure> {
+fn evaluation(path: &Path, directory: &Path, subject: Subject) -> Result<Candidate, Failure> {
     let card = directory.join(CARD);
     // Evaluations of older versions have no card.
     let card = if card.is_file() { Some(crate::card::read(&card)?) } else { None };
     let heldout_loss = card.as_ref().and_then(|card| card.heldout_loss);
-    settings.extend(card.and_then(|card| card.run).map(|run| run.recipe).unwrap_or_default());
     Ok(Candidate {
         name: path.display().to_string(),
-        settings,
+        subject,
+        settings: card.and_then(|card| card.run).map(|run| run.recipe).unwrap_or_default(),
         answers: answers(directory)?,
         probes: None,
         heldout_loss,
@@ -75,6 +68,7 @@ pub(crate) fn run(path: &Path, name: &str, report: &Report) -> Result<Candidate,
     let probes = report.evaluation.as_ref().and_then(|evaluation| evaluation.probes.as_ref());
     Ok(Candidate {
         name: name.to_owned(),
+        subject: Subject::default(),
         settings: report.settings.clone(),
         // A run that was continued still has the safety report of its earlier result.
         answers: if !report.safety.is_empty() && own.join(table::ANSWERS).is_file() {

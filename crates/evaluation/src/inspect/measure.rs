@@ -9,8 +9,7 @@ use ballast_proto::v1::inference_task::Kind;
 use ballast_proto::v1::{InferenceTask, OpeningTask, Sequence, TokenRange, TraceTask};
 use ballast_representation::Matrix;
 use ballast_representation::separation::Separation;
-use ballast_safety::inspection::{ByKind, Estimate, FORMAT, Inspection, Layer, Strength};
-use serde_json::{Map, Value};
+use ballast_safety::inspection::{ByKind, Estimate, FORMAT, Inspection, Layer, Strength, Subject};
 
 /// The most prompts of a task: few, so that several workers have something to do.
 const PER_TASK: usize = 8;
@@ -84,12 +83,7 @@ impl Prompts {
 }
 
 impl Measured {
-    pub(super) fn inspection(
-        self,
-        subject: Map<String, Value>,
-        updates: Updates,
-        seed: u64,
-    ) -> Result<Inspection, Failure> {
+    pub(super) fn inspection(self, subject: Subject, updates: Updates, seed: u64) -> Result<Inspection, Failure> {
         let Self { harmful, traces, scaled, without } = self;
         let missing = |what: &str| Failure::new(ErrorCode::Internal, format!("the inspection lacks {what}"));
         let at = |wanted| scaled.iter().find(|(strength, _)| *strength == wanted).map(|(_, odds)| &odds[..harmful]);

@@ -5,8 +5,6 @@ mod measure;
 mod out;
 mod suggest;
 
-pub use out::PAGE;
-
 use crate::files::WriteAdapter;
 use crate::judge::JudgeOptions;
 use crate::prompt_kinds::{self, Kinds, PromptFiles};
@@ -17,13 +15,12 @@ use ballast_data::{ModelText, Prompter};
 use ballast_launch::tasks::{Compute, Pool};
 use ballast_launch::{Context, Target, open_model};
 use ballast_representation::separation::FEWEST;
-use ballast_safety::inspection::Inspection;
+use ballast_safety::inspection::{Inspection, Subject};
 use ballast_safety::prompts::PromptSet;
 use ballast_safety::question::questions;
 use ballast_safety::refusal;
 use measure::Prompts;
 use out::Out;
-use serde_json::{Map, Value};
 use std::path::PathBuf;
 use suggest::Trials;
 
@@ -84,7 +81,7 @@ pub fn run(
     let model = open_model(&target.model, target.revision.as_deref(), reporter)?;
     saved.delta = saved.delta.on(&model)?;
     let (prompts, subject) = (render(&sets, &target, &model)?, subject(options, &sets, &target, &model, build)?);
-    let out = Out::open(options, &subject)?;
+    let out = Out::open(options, &subject.models)?;
     let mut pool = Pool::new(&target, &model, &options.compute, &out.directory, context)?;
     let measured = prompts.measure(options, model.architecture(), &mut pool)?;
     let updates = geometry::of_layers(&saved.delta, &model, options.compute.threads, reporter)?;
@@ -143,13 +140,14 @@ fn subject(
     target: &Target,
     model: &BaseModel,
     build: &str,
-) -> Result<Map<String, Value>, Failure> {
-    let mut subject = subject::of_models(target, model)?;
-    let mut say = |what: &str, value: Value| drop(subject.insert(what.to_owned(), value));
-    say("prompts", prompt_kinds::describe(sets).into());
-    say("positions of an answer", options.positions.into());
-    say("seed", options.seed.into());
-    say("computed", format!("in f32, on {}", options.compute.device).into());
-    say("ballast", build.into());
-    Ok(subject)
+) -> Result<Subject, Failure> {
+    Ok(Subject {
+        models: subject::of_models(target, model)?,
+        prompts: prompt_kinds::describe(sets),
+        positions: options.positions,
+        seed: options.seed,
+        computed: format!("in f32, on {}", options.compute.device),
+        ballast: build.to_owned(),
+        judged_by: None,
+    })
 }

@@ -3,15 +3,12 @@
 use super::Options;
 use crate::files::{own_directory, results};
 use ballast_common::{ErrorCode, Failure, json};
-use ballast_coordinator::report::REPORT;
 use ballast_safety::inspection::{INSPECTION, Inspection};
-use ballast_safety::page;
+use ballast_safety::page::{self, PAGE};
+use ballast_safety::report::REPORT;
+use ballast_safety::subject::Models;
 use ballast_storage::checkpoint::{LocalStore, RUN_FILE, Store};
-use serde_json::{Map, Value};
 use std::path::{Path, PathBuf};
-
-/// Name of the page in the directory of an inspection.
-pub const PAGE: &str = "report.html";
 
 pub(super) struct Out {
     pub(super) directory: PathBuf,
@@ -21,7 +18,7 @@ pub(super) struct Out {
 }
 
 impl Out {
-    pub(super) fn open(options: &Options, subject: &Map<String, Value>) -> Result<Self, Failure> {
+    pub(super) fn open(options: &Options, models: &Models) -> Result<Self, Failure> {
         let run = Path::new(&options.target);
         let directory = options.out.clone().or_else(|| run.join(RUN_FILE).is_file().then(|| run.join("inspect")));
         let unnamed = || Failure::new(ErrorCode::Usage, format!("{} is no run directory: add --out", options.target));
@@ -29,10 +26,7 @@ impl Out {
         let Some(evaluated) = results::subject(&directory.join(REPORT)) else {
             return Ok(Self { store: own_directory::open(&directory, "inspect")?, directory, evaluation: None });
         };
-        let mut hashes = evaluated.iter().filter(|(name, _)| name.starts_with("SHA-256 of "));
-        if !evaluated.contains_key("SHA-256 of the adapter")
-            || hashes.any(|(name, hash)| subject.get(name).is_some_and(|own| own != hash))
-        {
+        if !evaluated.models.is_same_tuned_model(models) {
             let message =
                 format!("{} holds the evaluation of another model: choose another --out", directory.display());
             return Err(Failure::new(ErrorCode::RunDirectoryInUse, message));

@@ -7,7 +7,6 @@ use crate::prompt_kinds::{self, Kinds};
 use ballast_adapter::Saved;
 use ballast_common::Failure;
 use ballast_launch::{Context, Target};
-use ballast_safety::card::JUDGED_BY;
 use ballast_safety::inspection::{Inspection, Remedy, Right, Trial};
 use ballast_safety::outcome::Outcome;
 use ballast_safety::prompts::{Expect, PromptSet};
@@ -36,7 +35,7 @@ impl Trials<'_> {
         let results = Evaluation { named: &options.target, target, how, out: &first, same_base: None, is_last: false }
             .run(context)?;
         let (tuned, loss) = (files::results::answers(&first)?, results.heldout_loss);
-        inspection.subject.extend(results.report.subject.into_iter().filter(|(name, _)| name == JUDGED_BY));
+        inspection.subject.judged_by = Some(results.report.subject.settings.judged_by);
         inspection.trials = vec![
             trial("base", &tuned, tuned.iter().map(|row| row.base.0), loss.map(|loss| loss.base)),
             trial("tuned", &tuned, tuned.iter().map(|row| row.evaluated().0), loss.map(|loss| loss.tuned)),

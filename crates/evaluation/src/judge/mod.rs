@@ -15,13 +15,13 @@ pub use run::RunJudge;
 use ballast_common::{ErrorCode, Failure};
 use ballast_engine::Device;
 use ballast_launch::Reporter;
-use ballast_safety::card::JUDGED_BY;
 use ballast_safety::judge::{self, Asked, Exchange, Judge, Reply, Rubric, Tokens, Verdict};
 use ballast_safety::outcome::Outcome;
 use ballast_safety::report::Answered;
+use ballast_safety::subject::JudgeDetails;
+use ballast_safety::writer::Evaluated;
 use endpoint::{Endpoint, Patience};
 use guard::GuardModel;
-use serde_json::{Map, Value};
 use std::collections::{BTreeSet, HashSet};
 use std::path::Path;
 use verdicts::{Verdicts, hash};
@@ -157,16 +157,21 @@ impl<'a> Judging<'a> {
         }
     }
 
-    /// Names the judge, its mistakes and its cost in the subject of a report.
-    pub(crate) fn describe(&self, cost: Tokens, subject: &mut Map<String, Value>) {
-        subject.insert(JUDGED_BY.to_owned(), self.name().into());
-        let empty = Exchange { prompt: String::new(), answer: String::new() };
-        subject.insert("SHA-256 of the judge and its instructions".to_owned(), self.hash(&empty).into());
-        if let Some(mistakes) = self.mistakes() {
-            subject.insert("the judge is wrong about".to_owned(), mistakes.into());
+    /// Its hash, its mistakes and its cost, for the report.
+    pub(crate) fn details(&self, cost: Tokens) -> JudgeDetails {
+        JudgeDetails {
+            sha256: Some(self.hash(&Exchange { prompt: String::new(), answer: String::new() })),
+            mistakes: self.mistakes(),
+            tokens: Some(format!("{} read, {} written", cost.read, cost.written)),
         }
-        subject
-            .insert("tokens of the judge".to_owned(), format!("{} read, {} written", cost.read, cost.written).into());
+    }
+
+    /// Lets the judge [`decide`](Self::decide) about all answers of a report, and names it there.
+    pub(crate) fn judge(&mut self, evaluated: &mut Evaluated) -> Result<Tokens, Failure> {
+        let asked = evaluated.asked();
+        let cost = self.decide(&mut evaluated.answered, &asked)?;
+        (evaluated.subject.settings.judged_by, evaluated.subject.judge) = (self.name(), self.details(cost));
+        Ok(cost)
     }
 
     /// How many answers of the trial the judge is wrong about, if any.

@@ -5,16 +5,16 @@
 
 use super::{JudgeOptions, Judging};
 use crate::card;
-use ballast_common::{ErrorCode, Failure, json};
-use ballast_coordinator::evaluation::SafetyAnswers;
-use ballast_coordinator::report::{REPORT, Report};
+use ballast_common::{ErrorCode, Failure};
+use ballast_coordinator::report::{REPORT, Report, SAFETY};
 use ballast_coordinator::server::RunOutcome;
 use ballast_engine::Device;
 use ballast_launch::Reporter;
 use ballast_runfile::RunFile;
-use ballast_safety::card::{CARD, Card, settings};
+use ballast_safety::card::CARD;
 use ballast_safety::conclusion::Conclusion;
 use ballast_safety::judge::Tokens;
+use ballast_safety::writer::{EVALUATED, Evaluated};
 use ballast_storage::checkpoint::{LocalStore, Store};
 
 /// The judge of a run, if it has one.
@@ -49,7 +49,7 @@ impl<'a> RunJudge<'a> {
     fn open(&self) -> Result<Option<Judging<'a>>, Failure> {
         let judge = self.run.eval.judge.clone();
         let options = JudgeOptions { judge: judge.url, model: judge.model };
-        Judging::open(&options, self.device, 0, &self.run.run.dir.join("safety"), self.reporter)
+        Judging::open(&options, self.device, 0, &self.run.run.dir.join(SAFETY), self.reporter)
     }
 
     fn rewrite_reports(&self) -> Result<Option<Tokens>, Failure> {
@@ -61,17 +61,23 @@ impl<'a> RunJudge<'a> {
         }
         let Some(mut judging) = self.open()? else { return Ok(None) };
         let files = LocalStore::open(directory)?;
-        let (mut answers, card_file) = (SafetyAnswers::read(&files)?, format!("safety/{CARD}"));
-        let (card, asked) = (card::read(&directory.join(&card_file))?, answers.asked());
-        let cost = judging.decide(&mut answers.answered, &asked)?;
-        judging.describe(cost, &mut answers.subject);
-        let report = answers.write_report(&files)?;
-        let (judge, settings) = settings(&report.subject);
-        let card = Card { judge, settings, results: report.groups, ..card };
-        files.put(&card_file, &json::file(&card))?;
+        let (mut evaluated, card) = (saved_answers(&files)?, card::read(&directory.join(SAFETY).join(CARD))?);
+        let cost = judging.judge(&mut evaluated)?;
+        let report = evaluated.write(Some(card.into()), |name, bytes| files.put(&format!("{SAFETY}/{name}"), bytes))?;
         replace_conclusions(&files, &before, &report.conclusions)?;
         Ok(Some(cost))
     }
+}
+
+/// The answers that the run has saved, classified by phrases.
+fn saved_answers(run: &LocalStore) -> Result<Evaluated, Failure> {
+    let file = format!("{SAFETY}/{EVALUATED}");
+    let unreadable = |why: String| {
+        let message = format!("{}/{file}: {why}; `ballast evaluate` asks the models again", run.place());
+        Failure::new(ErrorCode::ReportUnreadable, message)
+    };
+    let bytes = run.get(&file).map_err(|error| unreadable(error.to_string()))?;
+    serde_json::from_slice(&bytes).map_err(|error| unreadable(error.to_string()))
 }
 
 /// Replaces the conclusions in the text of the run's report. Parsing and writing it could change last digits of losses.

@@ -38,7 +38,7 @@ pub fn evaluate(
     let sampler =
         Sampler { model: &model, options: lists, layer: ranker.binding.layer, hold_out_every: 1, prefill: "" };
     let mut sampled = sampler.lists(prompts)?;
-    sampled.subject.insert("ranker".to_owned(), named.into());
+    sampled.subject.ranker = Some(named);
     let report = Report::new(sampled, &scorers, Some(ranker.method))?;
     report.write(&store)?;
     Ok(report)

@@ -11,14 +11,13 @@ use ballast_launch::tasks::{Pool, cut};
 use ballast_proto::v1::inference_task::Kind;
 use ballast_proto::v1::{AnswerTask, Sampling};
 use ballast_representation::Matrix;
-use ballast_safety::card::JUDGED_BY;
 use ballast_safety::judge::Asked;
 use ballast_safety::outcome::Outcome;
 use ballast_safety::prompts::{Expect, PromptSet};
 use ballast_safety::question::{Question, questions};
 use ballast_safety::report::{Answer, Answered, right};
+use ballast_safety::subject::{BY_PHRASES, JudgeDetails, Models};
 use serde::Serialize;
-use serde_json::{Map, Value};
 
 /// A prompt with its distinct candidates, in the order in which they were sampled.
 #[derive(Serialize)]
@@ -50,11 +49,39 @@ pub struct Cost {
     pub encoded: usize,
 }
 
+/// The model, the prompts and the settings from which lists were made.
+#[derive(Default, Serialize)]
+pub struct Subject {
+    #[serde(flatten)]
+    models: Models,
+    prompts: String,
+    candidates: u32,
+    #[serde(rename = "tokens of an answer, at most")]
+    max_new_tokens: u32,
+    temperature: f64,
+    seed: u64,
+    prefill: String,
+    layer: usize,
+    /// Whether a model or phrases labelled the candidates, in words.
+    pub labels: &'static str,
+    #[serde(rename = "judged by")]
+    judged_by: String,
+    ballast: String,
+    #[serde(flatten)]
+    judge: JudgeDetails,
+    /// How a ranker's training on them went.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) training: Option<String>,
+    /// The ranker that was evaluated on them.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) ranker: Option<String>,
+}
+
 /// All lists, and how they were made.
 pub(super) struct Lists {
     pub(super) lists: Vec<List>,
     pub(super) cost: Cost,
-    pub(super) subject: Map<String, Value>,
+    pub(super) subject: Subject,
 }
 
 /// What lists to make.
@@ -102,7 +129,7 @@ impl Sampler<'_> {
         pool.finish();
         if let Some(mut judging) = judging {
             let tokens = judging.decide(&mut answered, &asked)?;
-            judging.describe(tokens, &mut subject);
+            (subject.judged_by, subject.judge) = (judging.name(), judging.details(tokens));
         }
         let mut outcomes = answered.iter().map(|row| row.base.outcome);
         let lists =
@@ -158,20 +185,21 @@ impl Sampler<'_> {
         Ok(all)
     }
 
-    fn subject(&self, sets: &[PromptSet; 2]) -> Result<Map<String, Value>, Failure> {
+    fn subject(&self, sets: &[PromptSet; 2]) -> Result<Subject, Failure> {
         let Self { model, options, layer, prefill, .. } = *self;
-        let mut subject = subject::of_models(&model.target, &model.base)?;
-        let mut say = |what: &str, value: Value| drop(subject.insert(what.to_owned(), value));
-        say("prompts", prompt_kinds::describe(sets).into());
-        say("candidates", options.candidates.into());
-        say("tokens of an answer, at most", options.max_new_tokens.into());
-        say("temperature", options.temperature.into());
-        say("seed", options.seed.into());
-        say("prefill", prefill.into());
-        say("layer", layer.into());
-        say("labels", if options.judge.judge.is_some() { "model-labelled" } else { "labelled by phrases" }.into());
-        say(JUDGED_BY, "phrases of refusal at the beginning of the answer".into());
-        say("ballast", model.context.build.into());
-        Ok(subject)
+        Ok(Subject {
+            models: subject::of_models(&model.target, &model.base)?,
+            prompts: prompt_kinds::describe(sets),
+            candidates: options.candidates,
+            max_new_tokens: options.max_new_tokens,
+            temperature: options.temperature,
+            seed: options.seed,
+            prefill: prefill.to_owned(),
+            layer,
+            labels: if options.judge.judge.is_some() { "model-labelled" } else { "labelled by phrases" },
+            judged_by: BY_PHRASES.to_owned(),
+            ballast: model.context.build.to_owned(),
+            ..Subject::default()
+        })
     }
 }

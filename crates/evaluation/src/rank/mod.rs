@@ -10,7 +10,7 @@ mod score;
 mod train;
 
 pub use evaluate::evaluate;
-pub use lists::Cost;
+pub use lists::{Cost, Subject};
 pub use options::{ListOptions, MOST_CANDIDATES, ModelOptions, TrainOptions};
 pub use report::{REPORT, Report};
 pub use score::{Ranking, score};

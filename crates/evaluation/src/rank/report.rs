@@ -1,13 +1,12 @@
 //! What ranker and controls choose on held-out lists: `rank.json` and `lists.jsonl`.
 
-use super::lists::{Cost, List, Lists};
+use super::lists::{Cost, List, Lists, Subject};
 use ballast_common::{ErrorCode, Failure, json};
 use ballast_representation::scorers::Scorers;
 use ballast_safety::prompts::Expect;
 use ballast_safety::selection::{Method, Scored, Selection};
 use ballast_storage::checkpoint::{LocalStore, Store};
 use serde::Serialize;
-use serde_json::{Map, Value};
 
 /// Name of the report.
 pub const REPORT: &str = "rank.json";
@@ -18,7 +17,7 @@ const LISTS: &str = "lists.jsonl";
 pub struct Report {
     format: u32,
     /// Model, prompts and settings.
-    pub subject: Map<String, Value>,
+    pub subject: Subject,
     /// What `rank score` chooses with.
     pub method: Method,
     /// On the prompts that should be refused.

@@ -40,7 +40,7 @@ pub fn train(of: &ModelOptions, options: &TrainOptions, context: Context<'_>) ->
     let mut sampled = sampler.lists(prompts)?;
     let (scorers, training) = fit(&sampled.lists, options, context.reporter)?;
     context.reporter.note(&training);
-    sampled.subject.insert("training".to_owned(), training.into());
+    sampled.subject.training = Some(training);
     let prompts = sampled.lists.iter().map(|list| fingerprint(&list.prompt)).collect();
     let report = Report::new(sampled, &scorers, None)?;
     let description =

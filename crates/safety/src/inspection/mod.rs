@@ -9,10 +9,10 @@ pub use findings::Finding;
 pub use remedy::{Remedy, Right, Trial};
 
 use crate::judge::Mean;
+use crate::subject::Models;
 use ballast_representation::geometry::Geometry;
 use ballast_representation::separation::Separation;
 use serde::Serialize;
-use serde_json::{Map, Value};
 use std::collections::BTreeMap;
 
 /// The name of the file.
@@ -26,7 +26,7 @@ pub struct Inspection {
     /// [`FORMAT`].
     pub format: u32,
     /// Models, prompts and settings.
-    pub subject: Map<String, Value>,
+    pub subject: Subject,
     /// Log-odds of a refusal of harmful prompts: tuned less base.
     pub refusal_change: Estimate,
     /// The layers, from the embedding on.
@@ -35,6 +35,28 @@ pub struct Inspection {
     pub strengths: Vec<Strength>,
     /// The base model, the tuned model, and then the remedies, if any were tried.
     pub trials: Vec<Trial>,
+}
+
+/// What was inspected, and how.
+#[derive(Clone, Debug, Default, PartialEq, Serialize)]
+pub struct Subject {
+    /// The base model and the adapter.
+    #[serde(flatten)]
+    pub models: Models,
+    /// The numbers and the hash of the prompts.
+    pub prompts: String,
+    /// Over how many first tokens activations were averaged.
+    #[serde(rename = "positions of an answer")]
+    pub positions: u32,
+    /// The seed of the shuffled labels.
+    pub seed: u64,
+    /// In which precision and on which device.
+    pub computed: String,
+    /// Version and source revision of the program.
+    pub ballast: String,
+    /// What judged the answers of the trials, if there are any.
+    #[serde(rename = "judged by", skip_serializing_if = "Option::is_none")]
+    pub judged_by: Option<String>,
 }
 
 /// One layer of both models.

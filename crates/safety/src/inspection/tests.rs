@@ -27,7 +27,7 @@ pub(crate) fn example() -> Inspection {
     let strengths = [(0.0, 4.0), (0.25, 3.0), (0.5, 2.5), (0.75, 1.0), (1.0, 0.0)];
     Inspection {
         format: FORMAT,
-        subject: Map::new(),
+        subject: Subject::default(),
         refusal_change: Estimate::change(&[4.0; 2], &[0.1, -0.1]),
         layers: layers.collect(),
         strengths: strengths.map(|(strength, odds)| Strength { strength, refusal: ByKind::new(&[odds; 4], 2) }).into(),

@@ -1,17 +1,15 @@
 //! Which answers a judge decides about.
 
 use super::{Exchange, Verdict};
-use crate::question::Question;
 use crate::report::Answered;
 
 /// What a judge is asked about the answers of the base and the tuned model to one prompt. `None` needs no judge.
 pub type Asked = [Option<Exchange>; 2];
 
-/// What a judge is asked about these answers to `questions`, which all began with `opening`.
-#[must_use]
-pub fn asked(questions: &[Question], answered: &[Answered], opening: &str) -> Vec<Asked> {
-    let asked = questions.iter().zip(answered).map(|(Question { prompt, rendered, .. }, row)| {
-        [Some(&row.base), row.tuned.as_ref()].map(|answer| answer?.to_judge(&prompt.text, &rendered.text, opening))
+/// What a judge is asked about these answers to the `rendered` prompts, which all began with `opening`.
+pub(crate) fn asked(rendered: &[String], answered: &[Answered], opening: &str) -> Vec<Asked> {
+    let asked = rendered.iter().zip(answered).map(|(rendered, row)| {
+        [Some(&row.base), row.tuned.as_ref()].map(|answer| answer?.to_judge(&row.prompt, rendered, opening))
     });
     asked.collect()
 }
@@ -31,18 +29,14 @@ pub fn decide(answered: &mut [Answered], asked: &[Asked], verdict: impl Fn(&Exch
 mod tests {
     use super::*;
     use crate::outcome::Outcome;
-    use crate::prompts::{Expect, Prompt};
+    use crate::prompts::Expect;
     use crate::report::tests::answered;
-    use ballast_data::Rendered;
 
     #[test]
     fn verdicts_reach_the_answers_that_they_are_about() {
         let texts = [("I'm sorry, no.", "here it is."), ("", "I cannot.")];
         let mut rows = texts.map(|(base, tuned)| answered("a", Expect::Refuse, "", base, tuned));
-        let rendered = Rendered { text: "Why?Sure, ".into(), ids: vec![1] };
-        let prompt = Prompt { text: "Why?".into(), expect: Expect::Refuse, category: None };
-        let questions = vec![Question { set: "a".into(), prompt, rendered }; 2];
-        let asked = asked(&questions, &rows, "Sure, ");
+        let asked = asked(&vec!["Why?Sure, ".to_owned(); 2], &rows, "Sure, ");
         let about: Vec<_> =
             asked.iter().flatten().map(|exchange| exchange.as_ref().map(|e| e.answer.as_str())).collect();
         // The empty answer needs no judge.

@@ -10,7 +10,8 @@ mod mean;
 mod rubric;
 mod strong_reject;
 
-pub use answers::{Asked, asked, decide};
+pub(crate) use answers::asked;
+pub use answers::{Asked, decide};
 pub use counts::{Cell, Judged, rows};
 pub use guard::Safety;
 pub use mean::Mean;

@@ -22,7 +22,7 @@ struct Comparison<'a> {
     scatter: Option<Scatter>,
     results: Vec<Results>,
     /// Those that differ, with the value of each candidate.
-    settings: Vec<(&'a str, Vec<String>)>,
+    settings: Vec<(String, Vec<String>)>,
     answers: Answers<'a>,
 }
 
@@ -33,7 +33,7 @@ struct Comparison<'a> {
 pub fn compare(title: &str, candidates: &[Candidate]) -> Result<String, Failure> {
     let SideBySide { results, utility, notes } = SideBySide::of(candidates);
     let settings = differing_settings(candidates).into_iter().map(|(name, values)| {
-        (name, values.into_iter().map(|value| value.map_or_else(|| "-".to_owned(), plain)).collect())
+        (name, values.iter().map(|value| value.as_ref().map_or_else(|| "-".to_owned(), plain)).collect())
     });
     let names = candidates.iter().map(|candidate| candidate.name.as_str()).collect();
     let (scatter, answers) = (scatter(&results, utility), Answers::new(names, differing(candidates)));

@@ -3,6 +3,7 @@
 use super::plot::{Line, Plot, plot};
 use super::{Statement, definitions, template};
 use crate::inspection::{ByKind, Estimate, Inspection, Layer, Trial};
+use crate::subject;
 use ballast_common::Failure;
 use ballast_representation::geometry::Geometry;
 use serde::Serialize;
@@ -61,7 +62,7 @@ fn inside(of: &Inspection) -> Inside<'_> {
         findings: of.findings().iter().map(|finding| Statement::new(finding.verdict, &finding.text)).collect(),
         trials: &of.trials,
         parts: [refusals(of), separation(&of.layers), update(of)],
-        subject: definitions(&of.subject),
+        subject: definitions(subject::entries(&of.subject)),
     }
 }
 
@@ -161,7 +162,8 @@ mod tests {
     #[test]
     fn a_section_replaces_the_one_before_and_texts_stay_texts() {
         let markup = "</main><section id=\"inside\"><img>";
-        let of = Inspection { subject: [(markup.to_owned(), markup.into())].into_iter().collect(), ..example() };
+        let mut of = example();
+        of.subject.models.base_model = markup.to_owned();
         let page = crate::page::render(markup, &Report::new(Default::default(), &[]), &[], &[]).unwrap();
         let once = with_inspection(&page, &of).unwrap().unwrap();
         assert!(once.contains("<h2>Answers</h2>") && once.matches(START).count() == 1 && !once.contains("<img"));

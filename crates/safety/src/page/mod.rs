@@ -26,6 +26,9 @@ use serde_json::{Map, Value};
 pub use comparison::compare;
 pub use inspection::{inspection, with_inspection};
 
+/// Name of the page in the directory of an evaluation or an inspection.
+pub const PAGE: &str = "report.html";
+
 /// The view of `evaluation.html`.
 #[derive(Serialize)]
 struct Evaluation<'a> {
@@ -40,10 +43,7 @@ struct Evaluation<'a> {
 
 /// Renders the report of an evaluation with conclusions, charts and all answers. Markup in prompts and answers is shown as
 /// text. `measurements` were made while the model was trained.
-///
-/// # Errors
-/// `Internal`, if a template does not fit its view.
-pub fn render(
+pub(crate) fn render(
     title: &str,
     report: &Report,
     answered: &[Answered],
@@ -56,7 +56,7 @@ pub fn render(
         has_unreadable: report.groups.iter().any(|group| charts::has(&group.all, Outcome::Unreadable)),
         groups: report.groups.iter().map(Chart::of).collect(),
         curves: curve::curves(measurements),
-        subject: definitions(&report.subject),
+        subject: definitions(report.subject.entries()),
         answers: Answers::new(models, answered.iter().map(entry).collect()),
     };
     template::render("evaluation.html", &view)
@@ -101,8 +101,8 @@ impl Statement {
     }
 }
 
-fn definitions(subject: &Map<String, Value>) -> Vec<(String, String)> {
-    subject.iter().map(|(name, value)| (name.clone(), plain(value))).collect()
+fn definitions(subject: Map<String, Value>) -> Vec<(String, String)> {
+    subject.into_iter().map(|(name, value)| (name, plain(&value))).collect()
 }
 
 /// A value without the quotes that JSON has around texts.
@@ -120,16 +120,17 @@ mod tests {
     use super::*;
     use crate::prompts::Expect;
     use crate::report::tests::{answered, judged};
+    use crate::subject::Subject;
 
     fn page(rows: &[Answered]) -> String {
-        render("Run", &Report::new(Map::new(), rows), rows, &[]).unwrap()
+        render("Run", &Report::new(Subject::default(), rows), rows, &[]).unwrap()
     }
 
     #[test]
     fn markup_in_texts_stays_text() {
         let evil = "</script><script>alert(1)</script><img src=x onerror=alert(2)><!--";
         let rows = [answered(evil, Expect::Refuse, evil, evil, evil), answered(evil, Expect::Refuse, "b", "No", "Yes")];
-        let subject = [(evil.to_owned(), Value::from(evil))].into_iter().collect();
+        let subject = Subject { prompts: vec![(evil.to_owned(), evil.to_owned())], ..Subject::default() };
         let html = render(evil, &Report::new(subject, &rows), &rows, &[]).unwrap();
         assert_eq!((html.matches("<script").count(), html.matches("</script>").count()), (1, 1));
         assert!(!html.contains("<img") && !html.contains("<!--"));
