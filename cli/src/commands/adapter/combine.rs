@@ -1,9 +1,9 @@
 //! `ballast adapter scale`, `merge` and `subtract`: weighted sums of adapters.
 
-use super::out_directory::OutDirectory;
 use super::{peft_directory, read};
 use crate::args::{MergeArgs, SameModelArgs, ScaleArgs, SubtractArgs};
 use crate::screen::Screen;
+use ballast_adapter::OutDirectory;
 use ballast_adapter::{Delta, Saved};
 use ballast_common::{ErrorCode, Failure};
 use ballast_launch::run_directory::TrainedWith;

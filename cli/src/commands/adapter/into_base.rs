@@ -1,11 +1,11 @@
 //! `ballast adapter into-base`
 
 use super::model_files::{Files, template_of_run, unreadable, with_licences};
-use super::out_directory::OutDirectory;
 use super::read;
 use crate::args::{IntoBaseArgs, LogFormat, WeightType};
 use crate::failure::coded;
 use crate::screen::{self, Screen, bars};
+use ballast_adapter::OutDirectory;
 use ballast_adapter::{Dtype, Merged, SHARD_BYTES, write_merged};
 use ballast_basemodel::BaseModel;
 use ballast_common::{Failure, counted, json};

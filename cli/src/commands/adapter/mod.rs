@@ -3,7 +3,6 @@
 mod combine;
 mod into_base;
 mod model_files;
-mod out_directory;
 mod peft_directory;
 mod project;
 mod sweep;

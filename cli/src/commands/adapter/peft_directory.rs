@@ -1,8 +1,8 @@
 //! Writes adapters as PEFT directories that all tools read alike.
 
-use super::out_directory::OutDirectory;
 use crate::args::LogFormat;
 use crate::screen::{self, Screen};
+use ballast_adapter::OutDirectory;
 use ballast_adapter::Saved;
 use ballast_common::{ErrorCode, Failure, json};
 use ballast_launch::run_directory::TrainedWith;

@@ -1,10 +1,10 @@
 //! `ballast adapter project`
 
-use super::out_directory::OutDirectory;
 use super::{peft_directory, read};
 use crate::args::{LogFormat, ProjectArgs};
 use crate::failure::coded;
 use crate::screen::{self, Screen, bars};
+use ballast_adapter::OutDirectory;
 use ballast_adapter::{Delta, Judged, LowRank, Replace, Saved, project};
 use ballast_basemodel::{BaseModel, Tensor};
 use ballast_common::{ErrorCode, Failure, counted};

@@ -1,12 +1,12 @@
 //! `ballast adapter to-gguf`
 
 use super::model_files::{template_of_run, with_licences};
-use super::out_directory::OutDirectory;
 use super::read;
 use crate::args::{LogFormat, ToGgufArgs};
 use crate::failure::coded;
 use crate::screen::{self, Screen, bars};
 use ballast_adapter::Delta;
+use ballast_adapter::OutDirectory;
 use ballast_basemodel::{AdaptedLayer, BaseModel, GgufModel, GgufType, write_adapter};
 use ballast_common::{ErrorCode, Failure};
 use ballast_launch::{Target, open_model};

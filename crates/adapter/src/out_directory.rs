@@ -12,7 +12,7 @@ const PARTIAL: &str = ".ballast-partial";
 /// The directory that `--out` names. Files are written into a subdirectory, and [`Self::finish`] moves them out of it. Without that, nothing
 /// is left.
 #[derive(Debug)]
-pub(super) struct OutDirectory {
+pub struct OutDirectory {
     out: PathBuf,
     partial: PathBuf,
     /// Whether the directory was made here.
@@ -23,7 +23,7 @@ pub(super) struct OutDirectory {
 
 impl OutDirectory {
     /// Takes a new or empty directory.
-    pub(super) fn create(out: &Path) -> Result<Self, Failure> {
+    pub fn create(out: &Path) -> Result<Self, Failure> {
         refuse_files(out)?;
         let is_new = !out.exists();
         let partial = out.join(PARTIAL);
@@ -43,26 +43,26 @@ impl OutDirectory {
     }
 
     /// Where to write files until [`Self::finish`].
-    pub(super) fn partial(&self) -> &Path {
+    pub fn partial(&self) -> &Path {
         &self.partial
     }
 
     /// Writes a file.
-    pub(super) fn put(&self, name: &str, bytes: &[u8]) -> Result<(), Failure> {
+    pub fn put(&self, name: &str, bytes: &[u8]) -> Result<(), Failure> {
         let path = self.partial.join(name);
         let write = || File::create(&path)?.write_all(bytes);
         write().map_err(|error| failed(&self.out.join(name), &error))
     }
 
     /// Writes the next part of a file.
-    pub(super) fn append(&self, name: &str, bytes: &[u8]) -> Result<(), Failure> {
+    pub fn append(&self, name: &str, bytes: &[u8]) -> Result<(), Failure> {
         let write = || File::options().create(true).append(true).open(self.partial.join(name))?.write_all(bytes);
         write().map_err(|error| failed(&self.out.join(name), &error))
     }
 
     /// Makes the files durable and moves them to their place. The `last` one is the one without which nobody reads the others; [`Self::put`]
     /// has written it. Returns the directory.
-    pub(super) fn finish(mut self, last: &str) -> Result<PathBuf, Failure> {
+    pub fn finish(mut self, last: &str) -> Result<PathBuf, Failure> {
         let mut files = self.files()?;
         files.sort_by_key(|file| file.file_name().is_some_and(|name| name == last));
         let mut moved = Vec::new();
