@@ -7,10 +7,7 @@ mod rank;
 #[cfg(test)]
 mod reference;
 
-pub(crate) use adapter::{
-    AdapterCommand, IntoBaseArgs, MergeArgs, ProjectArgs, SameModelArgs, ScaleArgs, SubtractArgs, SweepArgs,
-    ToGgufArgs, WeightType,
-};
+pub(crate) use adapter::{AdapterCommand, IntoBaseArgs, ProjectArgs, SweepArgs, ToGgufArgs, WeightType};
 pub(crate) use evaluation::{ComputeArgs, EvaluateArgs, EvaluationArgs, JudgeArgs};
 pub(crate) use inspect::{InspectArgs, PromptArgs};
 pub(crate) use rank::{ListArgs, RankCommand, RankedModelArgs};

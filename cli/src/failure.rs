@@ -103,7 +103,7 @@ pub(crate) fn ending(code: Option<&str>, reason: &str) -> String {
 }
 
 /// The failure in an error. An error without a code is a defect, because all library errors have one.
-pub(crate) fn failure(error: &anyhow::Error) -> Failure {
+fn failure(error: &anyhow::Error) -> Failure {
     error.downcast_ref::<Failure>().cloned().unwrap_or_else(|| Failure::new(ErrorCode::Internal, format!("{error:#}")))
 }
 

@@ -1,6 +1,5 @@
 //! `ballast inspect`
 
-use super::adapter::write_variant;
 use super::options;
 use crate::args::{InspectArgs, LogFormat};
 use crate::screen::{self, Screen};
@@ -28,7 +27,7 @@ pub(super) fn run(args: InspectArgs, screen: &Screen) -> anyhow::Result<u8> {
         judge: options::judge(&args.judge),
         compute: options::compute(&args.compute),
     };
-    let (inspection, out) = inspect::run(&options, write_variant, screen.context())?;
+    let (inspection, out) = inspect::run(&options, screen.context())?;
     tell(&inspection, options.suggest, &out, screen)?;
     Ok(exit::DONE)
 }

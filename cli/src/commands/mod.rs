@@ -42,7 +42,7 @@ pub(crate) fn run(command: Command, screen: &Screen) -> anyhow::Result<u8> {
         Command::Compare(args) => compare::run(&args, screen),
         Command::Inspect(args) => inspect::run(args, screen),
         Command::Rank(command) => rank::run(command, screen),
-        Command::Adapter(command) => adapter::run(&command, screen),
+        Command::Adapter(command) => adapter::run(command, screen),
         Command::Data(command) => data::run(&command, screen),
         Command::Audit(args) => audit::run(&args, screen),
         Command::Explain(args) => explain::run(&args),

@@ -11,7 +11,7 @@ use std::path::Path;
 use std::sync::atomic::Ordering;
 
 /// Size at which transformers begins another file.
-pub const SHARD_BYTES: usize = 5_000_000_000;
+pub(crate) const SHARD_BYTES: usize = 5_000_000_000;
 const HEAD: &str = "lm_head.weight";
 
 /// What was written.
@@ -31,7 +31,7 @@ pub struct Merged {
 /// # Errors
 /// [`ErrorCode::AdapterUnusable`] when the adapter does not fit the model or changes nothing in it; [`ErrorCode::StorageFailed`] when
 /// the directory cannot be written; or when the model cannot be read.
-pub fn write_merged(
+pub(crate) fn write_merged(
     model: &BaseModel,
     delta: &Delta,
     dtype: Option<Dtype>,

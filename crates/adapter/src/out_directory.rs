@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 /// Name of the subdirectory in which files are written.
 const PARTIAL: &str = ".ballast-partial";
 
-/// The directory that `--out` names. Files are written into a subdirectory, and [`Self::finish`] moves them out of it. Without that, nothing
+/// The directory that `--out` names. Files are written into a subdirectory, and moved out of it when all are complete. Otherwise, nothing
 /// is left.
 #[derive(Debug)]
 pub struct OutDirectory {
@@ -43,7 +43,7 @@ impl OutDirectory {
     }
 
     /// Where to write files until [`Self::finish`].
-    pub fn partial(&self) -> &Path {
+    pub(crate) fn partial(&self) -> &Path {
         &self.partial
     }
 
@@ -55,14 +55,14 @@ impl OutDirectory {
     }
 
     /// Writes the next part of a file.
-    pub fn append(&self, name: &str, bytes: &[u8]) -> Result<(), Failure> {
+    pub(crate) fn append(&self, name: &str, bytes: &[u8]) -> Result<(), Failure> {
         let write = || File::options().create(true).append(true).open(self.partial.join(name))?.write_all(bytes);
         write().map_err(|error| failed(&self.out.join(name), &error))
     }
 
     /// Makes the files durable and moves them to their place. The `last` one is the one without which nobody reads the others; [`Self::put`]
     /// has written it. Returns the directory.
-    pub fn finish(mut self, last: &str) -> Result<PathBuf, Failure> {
+    pub(crate) fn finish(mut self, last: &str) -> Result<PathBuf, Failure> {
         let mut files = self.files()?;
         files.sort_by_key(|file| file.file_name().is_some_and(|name| name == last));
         let mut moved = Vec::new();

@@ -26,6 +26,14 @@ pub struct Saved {
     pub revision: Option<String>,
 }
 
+impl Saved {
+    /// Another adapter of the same base model.
+    #[must_use]
+    pub fn with(&self, delta: Delta) -> Self {
+        Self { delta, base_model: self.base_model.clone(), revision: self.revision.clone() }
+    }
+}
+
 /// Reads the adapter in `directory`.
 ///
 /// # Errors

@@ -5,7 +5,9 @@
 //!
 //! `P` has the square of the layer's width, so it is never formed: `P·B = V·(Vᵀ·B) / ‖V‖`.
 
-use crate::LowRank;
+use crate::{Delta, LowRank, Progress};
+use ballast_basemodel::BaseModel;
+use ballast_common::Failure;
 use rayon::prelude::*;
 
 /// Columns of `V` per thread.
@@ -13,11 +15,11 @@ const COLUMNS_AT_ONCE: usize = 128;
 
 /// An adapted layer with its projection.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Judged {
+struct Judged {
     /// The layer with `P·B` instead of `B`.
-    pub projected: LowRank,
+    projected: LowRank,
     /// Cosine between `P·B·A` and `B·A`, rounded to 5 digits as by the authors.
-    pub cosine: f64,
+    cosine: f64,
 }
 
 /// Which layers are replaced: those with the lowest cosines.
@@ -31,8 +33,7 @@ pub enum Replace {
 
 impl Replace {
     /// The highest cosine at which a layer is replaced.
-    #[must_use]
-    pub fn threshold(self, cosines: &[f64]) -> f64 {
+    fn threshold(self, cosines: &[f64]) -> f64 {
         match self {
             Self::UpTo(threshold) => threshold,
             Self::Number(number) => {
@@ -45,9 +46,54 @@ impl Replace {
     }
 }
 
+/// What a projection has done.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Projection {
+    /// The layers that were replaced, with their cosines.
+    pub replaced: Vec<(String, f64)>,
+    /// The number of adapted layers.
+    pub layers: usize,
+    /// How many of them have no cosine, because the adapter or the alignment changes nothing there.
+    pub without_direction: usize,
+}
+
+/// Projects the layers of an adapter onto the difference of the aligned and the unaligned model.
+///
+/// # Errors
+/// When a model lacks a layer of the adapter, or cannot be read.
+pub fn project(
+    delta: &mut Delta,
+    [aligned, unaligned]: [&BaseModel; 2],
+    replace: Replace,
+    progress: Progress<'_>,
+) -> Result<Projection, Failure> {
+    delta.check(unaligned)?;
+    let (layers, mut judged) = (delta.layers.len(), Vec::new());
+    for (layer, product) in &delta.layers {
+        let weight = |model: &BaseModel| model.tensor(&format!("{layer}.weight"), &product.shape());
+        let (aligned, unaligned) = (weight(aligned)?, weight(unaligned)?);
+        let difference = |row, from, out: &mut [f32]| {
+            let mut other = vec![0.0; out.len()];
+            aligned.decode(row, from, out);
+            unaligned.decode(row, from, &mut other);
+            out.iter_mut().zip(other).for_each(|(aligned, unaligned)| *aligned -= unaligned);
+        };
+        judged.extend(project_layer(product, difference).map(|judged| (layer.clone(), judged)));
+        progress(layers);
+    }
+    let cosines: Vec<f64> = judged.iter().map(|(_, judged)| judged.cosine).collect();
+    let threshold = replace.threshold(&cosines);
+    let mut replaced = Vec::new();
+    for (layer, judged) in judged.into_iter().filter(|(_, judged)| judged.cosine <= threshold) {
+        replaced.push((layer.clone(), judged.cosine));
+        delta.layers.insert(layer, judged.projected);
+    }
+    Ok(Projection { replaced, layers, without_direction: layers - cosines.len() })
+}
+
 /// Projects a layer. `difference` writes a part of a row of `V`, from a column on. `None` when `V` or `B·A` is zero, so that there is no
 /// direction to compare.
-pub fn project(product: &LowRank, difference: impl Fn(usize, usize, &mut [f32]) + Sync) -> Option<Judged> {
+fn project_layer(product: &LowRank, difference: impl Fn(usize, usize, &mut [f32]) + Sync) -> Option<Judged> {
     let ([rows, columns], rank) = (product.shape(), product.rank());
     let b = product.b();
     // Vᵀ·B, [in, rank], and the squared norm of V.
@@ -111,7 +157,7 @@ mod tests {
     use super::*;
 
     fn projected(v: &[f32], columns: usize, product: &LowRank) -> Option<Judged> {
-        project(product, |row, from, out| out.copy_from_slice(&v[row * columns + from..][..out.len()]))
+        project_layer(product, |row, from, out| out.copy_from_slice(&v[row * columns + from..][..out.len()]))
     }
 
     #[test]

@@ -5,6 +5,7 @@
 //! | [`evaluate`] | asks base and tuned model prompts, and writes the report of their answers |
 //! | [`judge`] | lets a model decide what the answers are |
 //! | [`sweep`] | evaluates an adapter at several strengths |
+//! | [`adapters`] | sums and projections of adapters, and tuned models for other programs |
 //! | [`inspect`] | what an adapter has changed, layer by layer |
 //! | [`rank`] | chooses the safe one of several answers by its hidden state |
 //! | [`compare`] | runs and evaluations side by side |
@@ -17,6 +18,7 @@
 //! here prints: progress and warnings go to a [`ballast_launch::Reporter`].
 #![forbid(unsafe_code)]
 
+pub mod adapters;
 pub mod audit;
 mod card;
 pub mod compare;
@@ -30,5 +32,4 @@ pub mod rank;
 mod subject;
 pub mod sweep;
 
-pub use files::WriteAdapter;
 pub use prompt_kinds::PromptFiles;

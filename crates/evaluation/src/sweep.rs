@@ -1,10 +1,9 @@
 //! Evaluates an adapter at several strengths.
 
+use crate::adapters;
 use crate::evaluate::{Evaluation, Options};
-use crate::files::WriteAdapter;
-use ballast_adapter::{Delta, Saved};
+use ballast_adapter::Delta;
 use ballast_common::Failure;
-use ballast_launch::run_directory::adapter_with_warning;
 use ballast_launch::{Context, Target};
 use ballast_safety::{prompts::Expect, subject::Figures};
 use std::path::{Path, PathBuf};
@@ -39,10 +38,9 @@ pub struct Swept {
 ///
 /// # Errors
 /// When the adapter cannot be used, or an evaluation fails.
-pub fn run(sweep: &Sweep<'_>, write_adapter: WriteAdapter, context: Context<'_>) -> Result<Swept, Failure> {
+pub fn run(sweep: &Sweep<'_>, context: Context<'_>) -> Result<Swept, Failure> {
     let reporter = context.reporter;
-    let source = adapter_with_warning(sweep.adapter, reporter)?;
-    let saved = ballast_adapter::read(&source)?;
+    let (saved, source) = adapters::read(sweep.adapter, reporter)?;
     let target = Target::of_adapter(&source, sweep.model)?;
     let mut strengths = sweep.strengths.to_vec();
     strengths.sort_by(f64::total_cmp);
@@ -53,11 +51,7 @@ pub fn run(sweep: &Sweep<'_>, write_adapter: WriteAdapter, context: Context<'_>)
         reporter.note(&format!("strength {strength}"));
         let adapter = sweep.out.join(format!("adapter-{strength}"));
         let delta = Delta::sum(&adapter.display().to_string(), &[(strength, &saved.delta)])?;
-        write_adapter(
-            &Saved { delta, base_model: saved.base_model.clone(), revision: saved.revision.clone() },
-            &source,
-            &adapter,
-        )?;
+        adapters::write_once(&saved.with(delta), &source, &adapter)?;
         let out = sweep.out.join(format!("strength-{strength}"));
         // The report is about this strength, not about the adapter that the user named.
         let scaled = adapter.display().to_string();

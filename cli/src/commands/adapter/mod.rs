@@ -1,41 +1,87 @@
 //! `ballast adapter`: tools for adapters after training.
 
-mod combine;
-mod into_base;
-mod model_files;
-mod peft_directory;
-mod project;
+mod export;
 mod sweep;
-mod to_gguf;
 
-use crate::args::AdapterCommand;
-use crate::failure::failure;
-use crate::screen::Screen;
-use ballast_adapter::Saved;
-use ballast_common::{Failure, exit};
-use ballast_launch::run_directory::adapter_with_warning;
+use crate::args::{AdapterCommand, LogFormat, ProjectArgs};
+use crate::screen::{self, Screen, bars};
+use ballast_adapter::{Projection, Replace};
+use ballast_common::{counted, exit};
+use ballast_evaluation::adapters;
+use serde_json::json;
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-pub(super) fn run(command: &AdapterCommand, screen: &Screen) -> anyhow::Result<u8> {
+/// Values of vLLM's `--max-lora-rank`. The first is its default.
+const SERVED_RANKS: [usize; 7] = [16, 32, 64, 128, 256, 320, 512];
+
+pub(super) fn run(command: AdapterCommand, screen: &Screen) -> anyhow::Result<u8> {
     match command {
-        AdapterCommand::Scale(args) => combine::scale(args, screen)?,
-        AdapterCommand::Merge(args) => combine::merge(args, screen)?,
-        AdapterCommand::Subtract(args) => combine::subtract(args, screen)?,
-        AdapterCommand::Sweep(args) => sweep::run(args, screen)?,
-        AdapterCommand::IntoBase(args) => into_base::run(args, screen)?,
-        AdapterCommand::ToGguf(args) => to_gguf::run(args, screen)?,
-        AdapterCommand::Project(args) => project::run(args, screen)?,
+        AdapterCommand::Scale(args) => sum(&[(args.adapter, args.factor)], None, &args.to.out, screen)?,
+        AdapterCommand::Merge(args) => sum(&args.adapters, args.same.model.as_deref(), &args.to.out, screen)?,
+        AdapterCommand::Subtract(args) => {
+            sum(&[(args.adapter, 1.0), (args.other, -1.0)], args.same.model.as_deref(), &args.to.out, screen)?;
+        }
+        AdapterCommand::Sweep(args) => sweep::run(&args, screen)?,
+        AdapterCommand::IntoBase(args) => export::into_base(&args, screen)?,
+        AdapterCommand::ToGguf(args) => export::to_gguf(&args, screen)?,
+        AdapterCommand::Project(args) => project(&args, screen)?,
     }
     Ok(exit::DONE)
 }
 
-/// See [`ballast_evaluation::WriteAdapter`].
-pub(super) fn write_variant(saved: &Saved, source: &Path, directory: &Path) -> Result<(), Failure> {
-    peft_directory::put_once(saved, source, directory).map_err(|error| failure(&error))
+fn sum(parts: &[(PathBuf, f64)], model: Option<&str>, out: &Path, screen: &Screen) -> anyhow::Result<()> {
+    tell_written(out, adapters::sum(parts, model, out, screen)?, screen)
 }
 
-/// Reads the adapter of a run, a checkpoint or a directory. Also returns its directory.
-fn read(named: &Path, screen: &Screen) -> anyhow::Result<(Saved, PathBuf)> {
-    let directory = adapter_with_warning(named, screen)?;
-    Ok((ballast_adapter::read(&directory)?, directory))
+fn project(args: &ProjectArgs, screen: &Screen) -> anyhow::Result<()> {
+    let replace = args.threshold.map_or(Replace::Number(args.layers as usize), Replace::UpTo);
+    let (models, out) = ([args.aligned.as_str(), args.unaligned.as_str()], &args.to.out);
+    let (rank, Projection { replaced, layers, without_direction }) = bars::during(screen, "layers", |progress| {
+        adapters::project(&args.adapter, models, replace, out, screen, progress)
+    })?;
+    tell_written(out, rank, screen)?;
+    if screen.format() == LogFormat::Json {
+        let cosines = BTreeMap::from_iter(replaced);
+        screen.json(&json!({"event": "projected", "cosines": cosines, "layers": layers, "without_direction": without_direction}));
+        return Ok(());
+    }
+    if without_direction > 0 {
+        let layers = counted(without_direction, "layer");
+        screen.note(&format!("warning: {layers} stayed as before: the adapter or the alignment changes nothing there"));
+    }
+    let lines: String = replaced.iter().map(|(layer, cosine)| format!("  {cosine:>8.5}  {layer}\n")).collect();
+    screen::print(&format!("projected   {} of {}\n{lines}", replaced.len(), counted(layers, "layer")))
+}
+
+fn tell_written(out: &Path, rank: usize, screen: &Screen) -> anyhow::Result<()> {
+    match screen.format() {
+        LogFormat::Json => screen.json(&json!({"event": "adapter_written", "adapter": out, "rank": rank})),
+        LogFormat::Text => {
+            screen::print(&format!("adapter     {}\nrank        {rank}{}\n", out.display(), served(rank)))?
+        }
+    }
+    Ok(())
+}
+
+/// What vLLM needs for this rank.
+fn served(rank: usize) -> String {
+    match SERVED_RANKS.into_iter().find(|served| rank <= *served) {
+        Some(16) => String::new(),
+        Some(served) => format!(" (vLLM needs --max-lora-rank {served})"),
+        None => " (too large for vLLM: merge it with `ballast adapter into-base`)".to_owned(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::served;
+
+    #[test]
+    fn vllm_has_certain_ranks() {
+        assert_eq!(served(16), "");
+        assert_eq!(served(17), " (vLLM needs --max-lora-rank 32)");
+        assert_eq!(served(257), " (vLLM needs --max-lora-rank 320)");
+        assert!(served(513).contains("into-base"));
+    }
 }

@@ -1,6 +1,5 @@
 //! `ballast adapter sweep`
 
-use super::write_variant;
 use crate::args::{CompareArgs, LogFormat, SweepArgs};
 use crate::commands::{compare, options};
 use crate::screen::{self, Screen};
@@ -15,8 +14,7 @@ pub(super) fn run(args: &SweepArgs, screen: &Screen) -> anyhow::Result<()> {
         how,
         out: &args.out,
     };
-    let Swept { evaluations, recommended, weaker_failure, asked_to_refuse } =
-        sweep::run(&sweep, write_variant, screen.context())?;
+    let Swept { evaluations, recommended, weaker_failure, asked_to_refuse } = sweep::run(&sweep, screen.context())?;
     let page = (evaluations.len() > 1).then(|| args.out.join("compared.html"));
     match screen.format() {
         LogFormat::Json => {

@@ -5,7 +5,6 @@ mod measure;
 mod out;
 mod suggest;
 
-use crate::files::WriteAdapter;
 use crate::judge::JudgeOptions;
 use crate::prompt_kinds::{self, Kinds, PromptFiles};
 use crate::subject;
@@ -61,11 +60,7 @@ pub struct Options {
 ///
 /// # Errors
 /// When the target has no usable adapter, there are too few prompts, or the directory belongs to something else.
-pub fn run(
-    options: &Options,
-    write_adapter: WriteAdapter,
-    context: Context<'_>,
-) -> Result<(Inspection, PathBuf), Failure> {
+pub fn run(options: &Options, context: Context<'_>) -> Result<(Inspection, PathBuf), Failure> {
     let Context { build, reporter } = context;
     if options.judge.judge.is_some() && !options.suggest {
         return Err(Failure::new(ErrorCode::Usage, "--judge needs --suggest: without it no answer is judged"));
@@ -100,7 +95,6 @@ pub fn run(
             saved: &saved,
             source: adapter,
             directory: out.directory.join("suggest"),
-            write_adapter,
             context,
         };
         trials.run(&remedies, others, &mut inspection)?;

@@ -2,8 +2,8 @@
 
 use super::Options;
 use crate::evaluate::{self, Evaluation};
-use crate::files::{self, WriteAdapter};
 use crate::prompt_kinds::{self, Kinds};
+use crate::{adapters, files};
 use ballast_adapter::Saved;
 use ballast_common::Failure;
 use ballast_launch::{Context, Target};
@@ -22,14 +22,13 @@ pub(super) struct Trials<'a> {
     /// The directory of the adapter.
     pub(super) source: &'a Path,
     pub(super) directory: PathBuf,
-    pub(super) write_adapter: WriteAdapter,
     pub(super) context: Context<'a>,
 }
 
 impl Trials<'_> {
     /// Tries remedies on these prompts, and adds the results to the inspection.
     pub(super) fn run(&self, remedies: &[Remedy], prompts: Kinds, inspection: &mut Inspection) -> Result<(), Failure> {
-        let Self { options, target, saved, write_adapter, context, .. } = *self;
+        let Self { options, target, saved, context, .. } = *self;
         let (how, first) = (&self.settings(prompts)?, self.directory.join("tuned"));
         context.reporter.note("trying the adapter as it is");
         let results = Evaluation { named: &options.target, target, how, out: &first, same_base: None, is_last: false }
@@ -46,11 +45,7 @@ impl Trials<'_> {
             let file_name = name.replace(',', "").replace(' ', "-");
             let (adapter, out) = (self.directory.join(format!("adapter-{file_name}")), self.directory.join(file_name));
             let delta = saved.delta.scaled_by_layer(|layer| remedy.strength(layer))?;
-            write_adapter(
-                &Saved { delta, base_model: saved.base_model.clone(), revision: saved.revision.clone() },
-                self.source,
-                &adapter,
-            )?;
+            adapters::write_once(&saved.with(delta), self.source, &adapter)?;
             let (named, is_last) = (adapter.display().to_string(), remedies.last() == Some(remedy));
             let target = &Target { adapter: Some(adapter), ..target.clone() };
             let results =

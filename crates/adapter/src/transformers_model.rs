@@ -1,17 +1,12 @@
-//! `ballast adapter into-base`
+//! Writes the whole directory of a merged model, for transformers.
 
-use super::model_files::{Files, template_of_run, unreadable, with_licences};
-use super::read;
-use crate::args::{IntoBaseArgs, LogFormat, WeightType};
-use crate::failure::coded;
-use crate::screen::{self, Screen, bars};
-use ballast_adapter::OutDirectory;
-use ballast_adapter::{Dtype, Merged, SHARD_BYTES, write_merged};
+use crate::merged_model::{Merged, SHARD_BYTES, write_merged};
+use crate::model_files::{Files, unreadable, with_licences};
+use crate::{Delta, OutDirectory, Progress};
 use ballast_basemodel::BaseModel;
-use ballast_common::{Failure, counted, json};
-use ballast_launch::{Target, open_model};
+use ballast_common::{Failure, json};
+use safetensors::Dtype;
 use serde_json::{Map, Value};
-use std::path::Path;
 
 const CONFIG: &str = "config.json";
 const TOKENIZER_CONFIG: &str = "tokenizer_config.json";
@@ -34,56 +29,45 @@ const COPIED: [&str; 13] = [
     "processor_config.json",
 ];
 
-pub(super) fn run(args: &IntoBaseArgs, screen: &Screen) -> anyhow::Result<()> {
-    let directory = OutDirectory::create(&args.to.out)?;
-    let (saved, source) = read(&args.adapter, screen)?;
-    let target = Target::of_adapter(&source, args.model.as_deref())?;
-    let model = open_model(&target.model, target.revision.as_deref(), screen)?;
-    let delta = saved.delta.on(&model)?;
-    let mut files = files(&model)?;
-    if let Some(source) = template_of_run(&target.data, &model)? {
+/// Writes weights, configuration, tokenizer and licences. Weights have the type `dtype`, or else that of the base model's.
+/// `template` replaces the model's own chat template.
+///
+/// # Errors
+/// When the adapter changes nothing in the model, the model cannot be read, or the directory cannot be written.
+pub fn write_model(
+    model: &BaseModel,
+    delta: &Delta,
+    dtype: Option<Dtype>,
+    template: Option<String>,
+    directory: OutDirectory,
+    progress: Progress<'_>,
+) -> Result<Merged, Failure> {
+    let mut files = files(model)?;
+    if let Some(source) = template {
         set_template(&mut files, source)?;
     }
-
-    let dtype = args.dtype.map(|dtype| match dtype {
-        WeightType::F32 => Dtype::F32,
-        WeightType::Bf16 => Dtype::BF16,
-    });
-    let bar = bars::bar(screen, "tensors", model.tensor_names().len() as u64);
-    let merged = write_merged(&model, &delta, dtype, SHARD_BYTES, directory.partial(), &|| bar.inc(1));
-    bar.finish_and_clear();
-    let merged = merged?;
+    let tensors = model.tensor_names().len();
+    let merged = write_merged(model, delta, dtype, SHARD_BYTES, directory.partial(), &|| progress(tensors))?;
     edit(&mut files, CONFIG, |config| set_dtype(config, merged.dtype))?;
     for (name, bytes) in &files {
         directory.put(name, bytes)?;
     }
-    let out = directory.finish(CONFIG)?;
-    match screen.format() {
-        LogFormat::Json => {
-            screen.json(&serde_json::json!({"event": "model_written", "model": out, "bytes": merged.bytes}));
-        }
-        LogFormat::Text => screen::print(&told(&out, &merged))?,
-    }
-    Ok(())
-}
-
-fn told(out: &Path, merged: &Merged) -> String {
-    let (files, megabytes) = (counted(merged.files as u64, "file"), merged.bytes as f64 / 1e6);
-    format!("model       {}\nweights     {megabytes:.1} MB in {files}, {}\n", out.display(), type_name(merged.dtype))
+    directory.finish(CONFIG)?;
+    Ok(merged)
 }
 
 /// The files of the model beside its weights.
-fn files(model: &BaseModel) -> anyhow::Result<Files> {
+fn files(model: &BaseModel) -> Result<Files, Failure> {
     // Without a tokenizer, the model would be of no use.
-    model.tokenizer().map_err(coded)?;
-    match model.transformers_files().map_err(coded)? {
+    model.tokenizer()?;
+    match model.transformers_files()? {
         Some(made) => Ok(made.into_iter().map(|(name, bytes)| (name.to_owned(), bytes)).collect()),
-        None => Ok(with_licences(model, &COPIED)?),
+        None => with_licences(model, &COPIED),
     }
 }
 
 /// Replaces the model's own chat template by the one that its run file selected.
-fn set_template(files: &mut Files, source: String) -> anyhow::Result<()> {
+fn set_template(files: &mut Files, source: String) -> Result<(), Failure> {
     // Some tools only know the one in the tokenizer's configuration.
     edit(files, TOKENIZER_CONFIG, |config| drop(config.insert("chat_template".to_owned(), source.as_str().into())))?;
     edit(files, "chat_template.json", |config| {
@@ -114,7 +98,9 @@ fn edit(files: &mut Files, name: &str, change: impl FnOnce(&mut Map<String, Valu
     Ok(())
 }
 
-fn type_name(dtype: Dtype) -> &'static str {
+/// What transformers calls a type of weights.
+#[must_use]
+pub fn type_name(dtype: Dtype) -> &'static str {
     match dtype {
         Dtype::BF16 => "bfloat16",
         Dtype::F16 => "float16",

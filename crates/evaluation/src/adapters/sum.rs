@@ -1,33 +1,27 @@
-//! `ballast adapter scale`, `merge` and `subtract`: weighted sums of adapters.
+//! Weighted sums of adapters.
 
-use super::{peft_directory, read};
-use crate::args::{MergeArgs, SameModelArgs, ScaleArgs, SubtractArgs};
-use crate::screen::Screen;
-use ballast_adapter::OutDirectory;
-use ballast_adapter::{Delta, Saved};
+use super::{read, write::write};
+use ballast_adapter::{Delta, OutDirectory, Saved};
 use ballast_common::{ErrorCode, Failure};
+use ballast_launch::Reporter;
 use ballast_launch::run_directory::TrainedWith;
 use std::path::{Path, PathBuf};
 
-pub(super) fn scale(args: &ScaleArgs, screen: &Screen) -> anyhow::Result<()> {
-    sum(&[(&args.adapter, args.factor)], None, &args.to.out, screen)
-}
-
-pub(super) fn merge(args: &MergeArgs, screen: &Screen) -> anyhow::Result<()> {
-    let parts: Vec<(&Path, f64)> = args.adapters.iter().map(|(path, weight)| (path.as_path(), *weight)).collect();
-    sum(&parts, Some(&args.same), &args.to.out, screen)
-}
-
-pub(super) fn subtract(args: &SubtractArgs, screen: &Screen) -> anyhow::Result<()> {
-    sum(&[(&args.adapter, 1.0), (&args.other, -1.0)], Some(&args.same), &args.to.out, screen)
-}
-
-fn sum(parts: &[(&Path, f64)], same: Option<&SameModelArgs>, out: &Path, screen: &Screen) -> anyhow::Result<()> {
+/// Writes the weighted sum of adapters to `out`, and returns its rank. `model` is their base model, if they name it differently.
+///
+/// # Errors
+/// When an adapter cannot be used, they are of different models, or `out` is not empty.
+pub fn sum(
+    parts: &[(PathBuf, f64)],
+    model: Option<&str>,
+    out: &Path,
+    reporter: &dyn Reporter,
+) -> Result<usize, Failure> {
     let directory = OutDirectory::create(out)?;
     let (saved, sources): (Vec<_>, Vec<_>) =
-        parts.iter().map(|(path, _)| read(path, screen)).collect::<anyhow::Result<_>>()?;
-    let mut settings = common_settings(&sources, screen)?;
-    let (base, revision) = match same.and_then(|same| same.model.as_deref()) {
+        parts.iter().map(|(path, _)| read(path, reporter)).collect::<Result<_, _>>()?;
+    let mut settings = common_settings(&sources, reporter)?;
+    let (base, revision) = match model {
         Some(named) => {
             settings = settings.map(|settings| TrainedWith {
                 model: named.to_owned(),
@@ -42,18 +36,18 @@ fn sum(parts: &[(&Path, f64)], same: Option<&SameModelArgs>, out: &Path, screen:
     let weighted: Vec<(f64, &Delta)> =
         parts.iter().zip(&saved).map(|((_, weight), saved)| (*weight, &saved.delta)).collect();
     let delta = Delta::sum(&out.display().to_string(), &weighted)?;
-    peft_directory::write(&Saved { delta, base_model: base, revision }, settings.as_ref(), directory, screen)
+    write(&Saved { delta, base_model: base, revision }, settings, directory)
 }
 
 /// The settings of the first adapter that has any.
-fn common_settings(adapters: &[PathBuf], screen: &Screen) -> Result<Option<TrainedWith>, Failure> {
+fn common_settings(adapters: &[PathBuf], reporter: &dyn Reporter) -> Result<Option<TrainedWith>, Failure> {
     let mut known = Vec::new();
     for adapter in adapters {
         known.extend(TrainedWith::find(adapter)?.map(|settings| (adapter.display(), settings)));
     }
     let Some((first, settings)) = known.first() else { return Ok(None) };
     if let Some((other, _)) = known.iter().find(|(_, other)| !other.renders_as(settings)) {
-        screen.note(&format!(
+        reporter.note(&format!(
             "warning: {other} was trained with another system prompt or chat template than {first}, whose settings the result gets"
         ));
     }
