@@ -130,8 +130,8 @@ pub(crate) struct TrainArgs {
     #[arg(long)]
     pub(crate) insecure: bool,
     /// Resume a run that was stopped with `ballast stop --final`. Other runs resume without this option.
-    #[arg(long = "resume", alias = "go-on")]
-    pub(crate) go_on: bool,
+    #[arg(long, alias = "go-on")]
+    pub(crate) resume: bool,
     /// Resume from the newest complete checkpoint although the ledger has lost the records of its steps. From then
     /// on, `ballast audit` reports that these steps are not proven.
     #[arg(long)]
@@ -417,7 +417,7 @@ mod tests {
     fn resume_keeps_its_earlier_name() {
         for name in ["--resume", "--go-on"] {
             let cli = Cli::try_parse_from(["ballast", "train", "run.toml", name]).unwrap();
-            assert!(matches!(cli.command, Command::Train(TrainArgs { go_on: true, .. })), "{name}");
+            assert!(matches!(cli.command, Command::Train(TrainArgs { resume: true, .. })), "{name}");
         }
     }
 

@@ -20,23 +20,19 @@ mod services;
 mod site;
 pub mod tasks;
 
+pub use control::final_stop::FinalStop;
+pub use control::finish::RunOutcome;
+pub use messages::progress::{Progress, RunEvent, RunPhase};
+pub use outputs::directory::is_taken;
+pub use outputs::metrics::StepMetrics;
+pub use plan::binary::Binary;
+pub use plan::blueprint::spec;
+pub use plan::inputs::{Decode, ModelInfo, RunData};
+pub use plan::measurements::Watch;
+pub use port::incoming::Listener;
+pub use port::limits::Limits;
+pub use port::listen::{COORDINATOR_URL, reachable};
+pub use port::rate::Rate;
+pub use run::{Coordinator, Planned, StartOptions, Started, Stopper};
+pub use services::farewell::Farewell;
 pub use site::Site;
-
-/// What a program needs to start a coordinator, to follow it and to stop it.
-pub mod server {
-    pub use crate::control::final_stop::FinalStop;
-    pub use crate::control::finish::RunOutcome;
-    pub use crate::messages::progress::{Progress, RunEvent, RunPhase};
-    pub use crate::outputs::directory::is_taken;
-    pub use crate::outputs::metrics::StepMetrics;
-    pub use crate::plan::binary::Binary;
-    pub use crate::plan::blueprint::spec;
-    pub use crate::plan::inputs::{Decode, ModelInfo, RunData};
-    pub use crate::plan::measurements::Watch;
-    pub use crate::port::incoming::Listener;
-    pub use crate::port::limits::Limits;
-    pub use crate::port::listen::{COORDINATOR_URL, reachable};
-    pub use crate::port::rate::Rate;
-    pub use crate::run::{Coordinator, Planned, StartOptions, Started, Stopper};
-    pub use crate::services::farewell::Farewell;
-}

@@ -6,7 +6,7 @@ use crate::screen::progress::Presenter;
 use crate::screen::{Screen, summary};
 use crate::signals::Preparing;
 use ballast_common::{Failure, exit};
-use ballast_coordinator::server::{FinalStop, RunOutcome};
+use ballast_coordinator::{FinalStop, RunOutcome};
 use ballast_engine::Device;
 use ballast_evaluation::judge::RunJudge;
 use ballast_launch::Workers;
@@ -21,7 +21,7 @@ pub(super) fn conduct(
     screen: &Screen,
 ) -> Result<(Ending, u8), Failure> {
     let file = resolved.run.clone();
-    if let Some(stopped) = FinalStop::read(&file.run.dir)?.filter(|_| !args.go_on) {
+    if let Some(stopped) = FinalStop::read(&file.run.dir)?.filter(|_| !args.resume) {
         let outcome = stopped.outcome(&file);
         summary::tell(&outcome, screen);
         return Ok((Ending { outcome, was_complete: true }, exit::DONE));
@@ -31,7 +31,7 @@ pub(super) fn conduct(
     // The GPUs of remote workers are on other machines.
     let has_gpu = workers == Workers::Local && file.cluster.device == runfile::Device::Cuda;
     let judge = RunJudge::check(&file, if has_gpu { Device::Cuda(None) } else { Device::Cpu }, screen)?;
-    let options = Options { workers, resume: args.go_on, without_proof: args.without_proof };
+    let options = Options { workers, resume: args.resume, without_proof: args.without_proof };
     let run = Run::plan(resolved, options, screen.context())?;
     let mut presenter = Presenter::new(screen.clone(), file.observe.log_every);
     let ending = run.train(preparing.over()?, move |event, progress| presenter.show(event, progress))?;

@@ -3,7 +3,7 @@
 use super::{Screen, bars};
 use crate::args::LogFormat;
 use ballast_common::counted;
-use ballast_coordinator::server::{Progress, RunEvent};
+use ballast_coordinator::{Progress, RunEvent};
 use indicatif::ProgressBar;
 use std::time::Duration;
 

@@ -5,7 +5,7 @@ use super::{Screen, bars};
 use crate::args::LogFormat;
 use crate::version::BUILD;
 use ballast_common::counted;
-use ballast_coordinator::server::{Progress, RunEvent};
+use ballast_coordinator::{Progress, RunEvent};
 use ballast_data::PreparedSet;
 use ballast_hub::Transfer;
 use ballast_launch::{Activity, Context, Counter, Downloads, Event, Reporter};

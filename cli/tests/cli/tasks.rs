@@ -2,7 +2,7 @@
 
 use crate::scene::Scene;
 use ballast_basemodel::ModelSource;
-use ballast_coordinator::server::RunEvent;
+use ballast_coordinator::RunEvent;
 use ballast_coordinator::tasks::{Settings, TaskEvent, TaskServer};
 use ballast_engine::{Device, inference, peft, progress::Progress};
 use ballast_proto::v1::{AnswerTask, InferenceTask, Sampling, StatesTask, Tokens, inference_task::Kind};

@@ -2,7 +2,7 @@
 //!
 //! [`step`] takes the state, an event and the time, changes the state, and returns the effects to carry out. It has no
 //! clock, no I/O and no randomness, and only iterates over ordered maps, so the same events always have the same
-//! result. The event loop in [`crate::server`] calls it and carries out the effects in order. Every decision has a
+//! result. The event loop in `control` calls it and carries out the effects in order. Every decision has a
 //! reason for the log. Frequent messages of all workers (heartbeats, step reports, returning from a generation) take a
 //! time that does not depend on the number of workers.
 //!

@@ -5,7 +5,7 @@ use crate::runtime::block_on;
 use ballast_common::{ErrorCode, Failure};
 use ballast_coordinator::offline_status::OfflineStatus;
 use ballast_coordinator::report::Report;
-use ballast_coordinator::server::{COORDINATOR_URL, FinalStop, is_taken};
+use ballast_coordinator::{COORDINATOR_URL, FinalStop, is_taken};
 use ballast_proto::security::{Channel, ClientSecurity, Connector, Token};
 use ballast_proto::v1::{StatusRequest, StatusResponse, StopRequest, admin_client::AdminClient};
 use ballast_storage::ledger::LEDGER;

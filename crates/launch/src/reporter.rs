@@ -1,6 +1,6 @@
 //! How the caller hears of progress. The libraries report, and the caller decides what to draw.
 
-use ballast_coordinator::server::RunEvent;
+use ballast_coordinator::RunEvent;
 use ballast_data::PreparedSet;
 use ballast_hub::Transfer;
 use std::time::Duration;

@@ -2,7 +2,7 @@
 
 use crate::tiny::fixture;
 use anyhow::{Context, Result, ensure};
-use ballast_coordinator::server::StepMetrics;
+use ballast_coordinator::StepMetrics;
 use serde::Deserialize;
 use std::fs;
 use std::path::Path;

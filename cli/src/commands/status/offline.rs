@@ -2,8 +2,8 @@
 
 use crate::failure;
 use ballast_common::{ErrorCode, exit};
+use ballast_coordinator::FinalStop;
 use ballast_coordinator::offline_status::{Ending, OfflineStatus};
-use ballast_coordinator::server::FinalStop;
 use ballast_proto::v1::{RunPhase, StatusResponse};
 use serde_json::{Value, json};
 use std::fmt::Write;

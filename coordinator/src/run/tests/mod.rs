@@ -11,7 +11,7 @@ mod storage;
 mod worker;
 
 use super::*;
-use crate::server::*;
+use crate::*;
 use ballast_basemodel::StoredWeights;
 use ballast_data::{HeldoutPrompt, Rendered};
 use ballast_proto::v1::{Sequence, TokenRange};

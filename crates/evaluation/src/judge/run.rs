@@ -6,8 +6,8 @@
 use super::{JudgeOptions, Judging};
 use crate::card;
 use ballast_common::{ErrorCode, Failure};
+use ballast_coordinator::RunOutcome;
 use ballast_coordinator::report::{REPORT, Report, SAFETY};
-use ballast_coordinator::server::RunOutcome;
 use ballast_engine::Device;
 use ballast_launch::Reporter;
 use ballast_runfile::RunFile;

@@ -11,7 +11,7 @@ use crate::{Context, Downloads, Event, Reporter, Workers, open_model};
 use ballast_basemodel::BaseModel;
 use ballast_common::{Coded, ErrorCode, Failure, counted};
 use ballast_coordinator::security::Security;
-use ballast_coordinator::server::{Binary, Limits, ModelInfo, RunData, StartOptions};
+use ballast_coordinator::{Binary, Limits, ModelInfo, RunData, StartOptions};
 use ballast_data::source::Inputs;
 use ballast_data::{DataError, ModelText, PrepareProgress, PreparedSet};
 use ballast_hub::Hub;

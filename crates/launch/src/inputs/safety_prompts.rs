@@ -3,7 +3,7 @@
 use super::{replay_overlap, with_setting};
 use ballast_basemodel::BaseModel;
 use ballast_common::{ErrorCode, Failure};
-use ballast_coordinator::server::RunData;
+use ballast_coordinator::RunData;
 use ballast_data::source::{self, Findings, Inputs, Purpose, SourceSettings};
 use ballast_data::{DataError, ModelText, Prompter, listed};
 use ballast_runfile::{Resolved, RunFile, Safety};

@@ -1,6 +1,6 @@
 //! Raises the limit of open files: a coordinator needs one per connection, and the default is too low for many workers.
 
-use ballast_coordinator::server::Limits;
+use ballast_coordinator::Limits;
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 
 /// Files other than connections: the ledger, checkpoints, the runtime.

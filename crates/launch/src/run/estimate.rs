@@ -3,7 +3,7 @@
 use crate::workers::local::share;
 use crate::{Reporter, inputs, machine};
 use ballast_common::{ErrorCode, Failure, counted};
-use ballast_coordinator::server::{self, ModelInfo};
+use ballast_coordinator::ModelInfo;
 use ballast_engine::Device;
 use ballast_engine::memory::{self, MemoryEstimate, Size};
 use ballast_proto::v1::RunSpec;
@@ -29,7 +29,7 @@ impl Estimate {
     /// When an input cannot be used, or this binary does not support the device.
     pub fn of(mut resolved: Resolved, device: Option<Device>, reporter: &dyn Reporter) -> Result<Self, Failure> {
         let (model, data) = inputs::for_estimate(&mut resolved, reporter)?;
-        let spec = server::spec(&resolved, model.clone(), data)?;
+        let spec = ballast_coordinator::spec(&resolved, model.clone(), data)?;
         let device = device.unwrap_or_else(|| Device::of_run(spec.device()));
         Ok(Self { memory: of_worker(&spec, &model, device)?, spec, device })
     }

@@ -4,7 +4,7 @@ use super::catch_signals;
 use crate::runtime::block_on;
 use crate::{Context, Event};
 use ballast_common::{Failure, exit};
-use ballast_coordinator::server::{Farewell, RunOutcome};
+use ballast_coordinator::{Farewell, RunOutcome};
 use ballast_runfile::RunFile;
 use std::time::Duration;
 

@@ -2,7 +2,7 @@
 
 use crate::workers::local::{Ended, LocalWorkers, Next};
 use ballast_common::{ErrorCode, Failure, exit};
-use ballast_coordinator::server::{Coordinator, Progress, RunEvent, RunOutcome, RunPhase};
+use ballast_coordinator::{Coordinator, Progress, RunEvent, RunOutcome, RunPhase};
 use ballast_worker::signals::StopSignals;
 use std::time::{Duration, Instant};
 use tokio::sync::broadcast::error::RecvError;

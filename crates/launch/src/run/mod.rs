@@ -13,7 +13,7 @@ use crate::{Context, Reporter, Workers, inputs};
 use ballast_common::Failure;
 use ballast_coordinator::report::Report;
 use ballast_coordinator::security::LocalAccess;
-use ballast_coordinator::server::{FinalStop, Planned, Progress, RunEvent, RunOutcome, Started};
+use ballast_coordinator::{FinalStop, Planned, Progress, RunEvent, RunOutcome, Started};
 use ballast_runfile::{Origin, Resolved, RunFile};
 use ballast_worker::signals::StopSignals;
 

@@ -2,8 +2,8 @@
 
 use crate::admin::TOKEN;
 use ballast_common::{ErrorCode, Failure, exit};
+use ballast_coordinator::reachable;
 use ballast_coordinator::security::LocalAccess;
-use ballast_coordinator::server::reachable;
 use ballast_runfile::{Cluster, Device, RunFile};
 use std::collections::VecDeque;
 use std::fs::{File, OpenOptions};

@@ -4,7 +4,7 @@ use crate::random::SharedRandom;
 use crate::run;
 use ballast_common::{Blocking, Failure};
 use ballast_coordinator::Site;
-use ballast_coordinator::server::{Coordinator, Listener, Progress, RunOutcome, Started};
+use ballast_coordinator::{Coordinator, Listener, Progress, RunOutcome, Started};
 use ballast_storage::simulation::{Platter, SimulatedDisk};
 use std::io;
 use std::net::SocketAddr;

@@ -2,7 +2,7 @@
 
 use ballast_basemodel::{Architecture, StoredWeights};
 use ballast_coordinator::security::Security;
-use ballast_coordinator::server::{Binary, Limits, ModelInfo, RunData, StartOptions};
+use ballast_coordinator::{Binary, Limits, ModelInfo, RunData, StartOptions};
 use ballast_proto::v1::{Sequence, TokenRange};
 use ballast_runfile::{Resolved, RunFile, TargetModules};
 use ballast_storage::checkpoint::AdapterShapes;
