@@ -16,12 +16,7 @@ pub(crate) struct Preparing {
 }
 
 impl Preparing {
-    /// Starts to handle signals.
-    pub(crate) fn begin(screen: &Screen) -> Result<Self, Failure> {
-        Self::until("the run was ready", screen)
-    }
-
-    /// The same for other work, whose `end` the message names.
+    /// Starts to handle signals, during work whose `end` the message names.
     pub(crate) fn until(end: &'static str, screen: &Screen) -> Result<Self, Failure> {
         let cannot = |e| Failure::new(ErrorCode::Internal, format!("signals cannot be listened to: {e}"));
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(cannot)?;

@@ -26,7 +26,7 @@ pub(super) fn conduct(
         summary::tell(&outcome, screen);
         return Ok((Ending { outcome, was_complete: true }, exit::DONE));
     }
-    let preparing = Preparing::begin(screen)?;
+    let preparing = Preparing::until("the run was ready", screen)?;
     screen.note(&format!("run {} in {}", file.run.name, file.run.dir.display()));
     // The GPUs of remote workers are on other machines.
     let has_gpu = workers == Workers::Local && file.cluster.device == runfile::Device::Cuda;

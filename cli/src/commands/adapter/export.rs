@@ -1,11 +1,12 @@
 //! `ballast adapter into-base` and `to-gguf`
 
-use crate::args::{IntoBaseArgs, LogFormat, ToGgufArgs, WeightType};
-use crate::screen::{self, Screen, bars};
+use super::tell;
+use crate::args::{IntoBaseArgs, ToGgufArgs, WeightType};
+use crate::screen::{Screen, bars};
 use ballast_adapter::{Dtype, Merged, type_name};
 use ballast_common::counted;
 use ballast_evaluation::adapters::Export;
-use serde_json::{Value, json};
+use serde_json::json;
 
 pub(super) fn into_base(args: &IntoBaseArgs, screen: &Screen) -> anyhow::Result<()> {
     let out = &args.to.out;
@@ -34,12 +35,4 @@ pub(super) fn to_gguf(args: &ToGgufArgs, screen: &Screen) -> anyhow::Result<()> 
     let text =
         format!("model       {path}\nweights     {megabytes:.1} MB, {kind:?}\nnext        llama-cli -m {path}\n");
     tell(&json!({"event": "model_written", "model": path, "bytes": bytes}), &text, screen)
-}
-
-fn tell(event: &Value, text: &str, screen: &Screen) -> anyhow::Result<()> {
-    match screen.format() {
-        LogFormat::Json => screen.json(event),
-        LogFormat::Text => screen::print(text)?,
-    }
-    Ok(())
 }

@@ -8,7 +8,7 @@ use crate::screen::{self, Screen, bars};
 use ballast_adapter::{Projection, Replace};
 use ballast_common::{counted, exit};
 use ballast_evaluation::adapters;
-use serde_json::json;
+use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
@@ -55,11 +55,16 @@ fn project(args: &ProjectArgs, screen: &Screen) -> anyhow::Result<()> {
 }
 
 fn tell_written(out: &Path, rank: usize, screen: &Screen) -> anyhow::Result<()> {
+    let out = out.to_string_lossy();
+    let text = format!("adapter     {out}\nrank        {rank}{}\n", served(rank));
+    tell(&json!({"event": "adapter_written", "adapter": out, "rank": rank}), &text, screen)
+}
+
+/// Prints a result in the format that the user has chosen.
+fn tell(event: &Value, text: &str, screen: &Screen) -> anyhow::Result<()> {
     match screen.format() {
-        LogFormat::Json => screen.json(&json!({"event": "adapter_written", "adapter": out, "rank": rank})),
-        LogFormat::Text => {
-            screen::print(&format!("adapter     {}\nrank        {rank}{}\n", out.display(), served(rank)))?
-        }
+        LogFormat::Json => screen.json(event),
+        LogFormat::Text => screen::print(text)?,
     }
     Ok(())
 }

@@ -2,13 +2,13 @@
 
 use crate::machine::descriptors;
 use crate::workers::local::{self, LocalWorkers, Next};
-use crate::{Event, Reporter, Workers};
-use ballast_common::{ErrorCode, Failure};
+use crate::{Event, Reporter, Workers, runtime};
+use ballast_common::Failure;
 use ballast_coordinator::tasks::{Settings, TaskEvent, TaskServer};
 use ballast_coordinator::{Limits, RunEvent};
 use ballast_proto::v1::{InferenceResult, InferenceTask};
 use std::net::SocketAddr;
-use tokio::runtime::{Builder, Runtime};
+use tokio::runtime::Runtime;
 
 /// A server with its workers. When it is dropped, local workers are killed and the others try to join again.
 pub(super) struct Cluster {
@@ -19,9 +19,7 @@ pub(super) struct Cluster {
 
 impl Cluster {
     pub(super) fn start(mut settings: Settings, workers: Workers, reporter: &dyn Reporter) -> Result<Self, Failure> {
-        let runtime = Builder::new_multi_thread().worker_threads(1).enable_all().build();
-        let runtime =
-            runtime.map_err(|e| Failure::new(ErrorCode::Internal, format!("the async runtime cannot start: {e}")))?;
+        let runtime = runtime::start(1)?;
         let run = settings.run.clone();
         if let Some(message) = descriptors::make_room(&Limits::of(run.cluster.workers)) {
             reporter.warn(&message);
