@@ -139,6 +139,7 @@ mod tests {
             let tensor = Tensor::new(stored.clone().into(), Encoding::F32, &shape, Some(4)).unwrap();
             assert_eq!(values(&tensor), [0.0, 1.0, 2.0, 3.0, 4.0, 5.0, 6.0, 7.0]);
             assert!(tensor.elements().is_none());
+            assert_eq!((tensor.format().as_str(), tensor.blocks(1)), ("F32", &stored[8..12]));
         }
     }
 
