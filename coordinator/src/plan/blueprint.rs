@@ -60,7 +60,7 @@ impl Blueprint {
         let plan = planning::plan(&run, &model.architecture, &data);
         let total_steps = plan.total_steps();
         resolved.check_total_steps(total_steps).map_err(|e| Failure::new(e.code(), e.to_string()))?;
-        let targets = run.lora.target_modules.names();
+        let targets = run.lora.target_modules.names(&model.architecture);
         let adapted = ballast_adapter::select(&model.architecture, &targets);
         if adapted.is_empty() {
             return Err(Failure::new(ErrorCode::LoraTargets, "lora.target_modules names no module of the base model"));

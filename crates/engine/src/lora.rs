@@ -4,8 +4,8 @@
 //! them.
 
 use crate::WorkerError;
-use ballast_adapter::selects;
-use ballast_basemodel::{Architecture, LINEAR_NAMES, LinearSpec};
+use ballast_adapter::{select, selects};
+use ballast_basemodel::{Architecture, LinearSpec};
 use ballast_kernels::{Backend, Bucket, Dropout, LoraPath, Philox, Segment};
 use ballast_proto::v1;
 use std::ops::Range;
@@ -68,8 +68,7 @@ impl LoraLayout {
     /// [`WorkerError::LoraTargets`] for a target that names no linear layer; [`WorkerError::RunSpec`] for a rank of 0, no targets, or
     /// a scaling or dropout that is out of range.
     pub fn new(architecture: &Architecture, lora: &v1::Lora) -> Result<Self, WorkerError> {
-        let linears = architecture.linears();
-        let adapted = targets(&linears, &lora.target_modules)?;
+        let adapted = targets(architecture, &lora.target_modules)?;
         if lora.rank == 0 {
             return Err(WorkerError::RunSpec("lora.rank must be at least 1".into()));
         }
@@ -84,7 +83,7 @@ impl LoraLayout {
             scaling: lora.scaling as f32,
             dropout: lora.dropout as f32,
             tensors: Vec::new(),
-            modules: vec![None; linears.len()],
+            modules: vec![None; adapted.last().map_or(0, |last| last.number + 1)],
             layers: Vec::new(),
             targets: lora.target_modules.clone(),
             parameters: 0,
@@ -189,14 +188,18 @@ impl LoraLayout {
 /// Makes these random words different from all others with the same seed.
 const INITIALIZATION: u32 = 0x4c6f_5241;
 
-fn targets<'a>(linears: &'a [LinearSpec], names: &[String]) -> Result<Vec<&'a LinearSpec>, WorkerError> {
+fn targets(architecture: &Architecture, names: &[String]) -> Result<Vec<LinearSpec>, WorkerError> {
     if names.is_empty() {
         return Err(WorkerError::RunSpec("lora.target_modules is empty".into()));
     }
+    let linears = select(architecture, names);
     if let Some(unknown) = names.iter().find(|name| !linears.iter().any(|linear| selects(name, linear))) {
-        return Err(WorkerError::LoraTargets { module: unknown.clone(), allowed: LINEAR_NAMES.join(", ") });
+        return Err(WorkerError::LoraTargets {
+            module: unknown.clone(),
+            allowed: architecture.linear_names().join(", "),
+        });
     }
-    Ok(linears.iter().filter(|linear| names.iter().any(|name| selects(name, linear))).collect())
+    Ok(linears)
 }
 
 /// Key of the dropout masks of one step.

@@ -1,6 +1,6 @@
 //! Values that can be one item or a list.
 
-use ballast_basemodel::LINEAR_NAMES;
+use ballast_basemodel::{Architecture, LINEAR_NAMES};
 use serde::{Deserialize, Serialize};
 use std::path::PathBuf;
 
@@ -31,11 +31,14 @@ impl TargetModules {
     /// All names of modules that can have an adapter, in the order of a decoder layer.
     pub const KNOWN: &'static [&'static str] = &LINEAR_NAMES;
 
-    /// The selected module names in the order of a decoder layer. Whole paths, which only `lora.from` brings, follow them.
+    /// The names of the modules of a model that are selected, in the order of a decoder layer. Whole paths, which only
+    /// `lora.from` brings, follow them.
     #[must_use]
-    pub fn names(&self) -> Vec<String> {
+    pub fn names(&self, architecture: &Architecture) -> Vec<String> {
         let mut names = match self {
-            Self::Word(word) if word == Self::ALL_LINEAR => Self::KNOWN.iter().map(|name| (*name).to_owned()).collect(),
+            Self::Word(word) if word == Self::ALL_LINEAR => {
+                architecture.linear_names().into_iter().map(str::to_owned).collect()
+            }
             Self::Word(word) => vec![word.clone()],
             Self::Names(names) => names.clone(),
         };

@@ -1,6 +1,7 @@
 //! Tests of the public interface: which run files load, which are refused, and with which message.
 
 use super::*;
+use ballast_basemodel::Architecture;
 use ballast_common::Coded;
 use proptest::prelude::*;
 use std::path::{Path, PathBuf};
@@ -47,7 +48,7 @@ fn later_layers_win_and_origins_are_kept() {
     let run = &resolved.run;
     assert_eq!((run.train.epochs, run.train.global_batch, run.train.learning_rate), (9, 6, 1.0));
     assert!(run.lora.rslora);
-    assert_eq!(run.lora.target_modules.names(), ["q_proj", "v_proj"]);
+    assert_eq!(run.lora.target_modules.names(&Architecture::tiny()), ["q_proj", "v_proj"]);
     assert_eq!(resolved.origin("train.epochs"), &Origin::Set);
     assert_eq!(resolved.origin("train.global_batch"), &Origin::Environment("BALLAST__TRAIN__GLOBAL_BATCH".into()));
     assert_eq!(resolved.origin("train.learning_rate"), &Origin::File { name: "demo.toml".into(), line: 8 });
@@ -467,4 +468,13 @@ fn rows_are_on_the_hub_unless_a_path_of_that_name_exists() {
     std::fs::write(&local, "").unwrap();
     let run = super::load(&file, &[], &[]).unwrap().run;
     assert_eq!(run.data.train.as_slice(), [std::path::PathBuf::from("hf:a/b"), local]);
+}
+
+#[test]
+fn all_linear_stands_for_the_linear_layers_that_the_model_has() {
+    let all = RunFile::default().lora.target_modules;
+    let mut model = Architecture::tiny();
+    assert_eq!(all.names(&model), TargetModules::KNOWN[..7]);
+    model.layers.iter_mut().for_each(|layer| layer.blocks.truncate(1));
+    assert_eq!(all.names(&model), ["q_proj", "k_proj", "v_proj", "o_proj"]);
 }

@@ -61,7 +61,7 @@ impl Planned {
     /// When the base model does not have the target modules, or a file cannot be written.
     pub fn write_initial_adapter(&self, directory: &Path) -> Result<()> {
         let lora = &self.run.lora;
-        let target_modules = lora.target_modules.names();
+        let target_modules = lora.target_modules.names(self.model.architecture());
         let config = AdapterConfig {
             model_source: self.run.model.source.clone(),
             revision: self.run.model.revision.clone(),

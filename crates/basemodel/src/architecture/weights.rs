@@ -70,6 +70,13 @@ impl Architecture {
         linears
     }
 
+    /// Those of [`LINEAR_NAMES`] that it has.
+    #[must_use]
+    pub fn linear_names(&self) -> Vec<&'static str> {
+        let linears = self.linears();
+        LINEAR_NAMES.into_iter().filter(|name| linears.iter().any(|linear| linear.name == *name)).collect()
+    }
+
     /// For each layer, the number of channels that its last linear layer reads: the width of its MLP.
     #[must_use]
     pub fn inner_widths(&self) -> Vec<usize> {

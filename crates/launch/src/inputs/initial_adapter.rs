@@ -45,7 +45,7 @@ pub(super) fn adopt(resolved: &mut Resolved, model: &BaseModel) -> Result<Option
         ("lora.rslora", scaled_alike || lora.rslora == theirs.rslora, theirs.rslora.to_string()),
         (
             "lora.target_modules",
-            lora.target_modules.names() == adapter.target_modules,
+            lora.target_modules.names(model.architecture()) == adapter.target_modules,
             adapter.target_modules.join(", "),
         ),
     ];
