@@ -84,17 +84,20 @@ impl Delta {
     /// model in three ways, and give the towers adapters that text leaves at zero: those are dropped.
     ///
     /// # Errors
-    /// [`ErrorCode::AdapterUnusable`] when it has a layer under two names.
+    /// [`ErrorCode::AdapterUnusable`] when it has a layer under two names, or changes a tower.
     pub fn named_for(self, architecture: &Architecture) -> Result<Self, Failure> {
-        let is_idle = |path: &str, product: &LowRank| {
-            let is_tower = architecture.root() == NESTED_ROOT && place(path).is_none() && path != HEAD;
-            is_tower && product.b().iter().all(|value| *value == 0.0)
-        };
+        let unusable = |reason| Err(Failure::new(ErrorCode::AdapterUnusable, format!("{}: {reason}", self.name)));
         let mut layers = BTreeMap::new();
-        for (path, product) in self.layers.into_iter().filter(|(path, product)| !is_idle(path, product)) {
-            if layers.insert(below(architecture.root(), &path), product).is_some() {
-                let message = format!("{}: {path} is there twice, under different names", self.name);
-                return Err(Failure::new(ErrorCode::AdapterUnusable, message));
+        for (path, product) in self.layers {
+            if architecture.root() == NESTED_ROOT && place(&path).is_none() && path != HEAD {
+                if product.b().iter().any(|value| *value != 0.0) {
+                    return unusable(format!(
+                        "{path} is outside the decoder, and only text is computed: merge the adapter into its base model with \
+                         PEFT (`merge_and_unload`)"
+                    ));
+                }
+            } else if layers.insert(below(architecture.root(), &path), product).is_some() {
+                return unusable(format!("{path} is there twice, under different names"));
             }
         }
         Ok(Self { name: self.name, layers })

@@ -34,6 +34,7 @@ impl Fitted {
     pub fn read(directory: &Path, architecture: &Architecture) -> Result<Self, Failure> {
         let (saved, config) = read_with_config(directory)?;
         let unusable = |reason: String| unusable(&directory.join(crate::ADAPTER_MODEL), &reason);
+        let left_out = saved.delta.layers.keys().find_map(|path| Some((path.clone(), config.leaves_out(path)?)));
         let mut delta = saved.delta.named_for(architecture)?;
         let linears = architecture.linears();
         for (path, product) in &delta.layers {
@@ -52,6 +53,13 @@ impl Fitted {
                 }
                 Some(_) => {}
             }
+        }
+        if let Some((path, setting)) = left_out {
+            return Err(unusable(format!(
+                "it has tensors of {path}, which `{setting}` in {} leaves out, so that tools would compute different models: \
+                 correct that setting, or remove the tensors",
+                crate::ADAPTER_CONFIG
+            )));
         }
         if delta.layers.is_empty() {
             return Err(unusable("it has no tensors of the base model's decoder".into()));
@@ -173,7 +181,7 @@ mod tests {
         let refused = |ranks: &[(&str, usize)]| read(&json!({}), ranks, ONE, &nested).unwrap_err().message;
         assert!(
             refused(&[(long, 1), (tower, 1)])
-                .contains("vision_tower.encoder.layers.0.self_attn.q_proj is no linear layer")
+                .contains("vision_tower.encoder.layers.0.self_attn.q_proj is outside the decoder")
         );
         assert!(refused(&[(long, 1), (Q1, 1)]).contains("twice"));
     }
@@ -185,6 +193,10 @@ mod tests {
             (json!({"bias": "all"}), Q0, "bias"),
             (json!({"init_lora_weights": "pissa_niter_4"}), Q0, "init_lora_weights"),
             (json!({"rank_pattern": {"q_proj": 2}}), Q0, "has ranks 1 and 1, but 2"),
+            (json!({"target_modules": ["v_proj", "proj"]}), Q0, "`target_modules` in adapter_config.json leaves out"),
+            (json!({"target_modules": "q_proj"}), Q0, "`target_modules`"),
+            (json!({"exclude_modules": ".*0.*"}), Q0, "`exclude_modules`"),
+            (json!({"layers_to_transform": 1}), Q0, "`layers_to_transform`"),
             (json!({"r": 2}), Q0, "has ranks 1 and 1, but 2"),
             (json!({"r": 4_000_000_000_u32}), Q0, "but 4000000000"),
             (json!({}), "lm_head", "lm_head is no linear layer"),

@@ -1,6 +1,8 @@
 //! Reads `adapter_config.json` of any trainer, and refuses what is more than LoRA.
 
+use crate::place;
 use ballast_common::{ErrorCode, Failure};
+use regex::Regex;
 use serde::Deserialize;
 use serde_json::Value;
 use std::fmt::Display;
@@ -23,8 +25,7 @@ const UNSUPPORTED_SETTINGS: [&str; 9] = [
 /// Values of `init_lora_weights` that change the base model before training, so that the adapter does not fit the original one.
 const CHANGING_THE_BASE: [&str; 5] = ["pissa", "olora", "corda", "loftq", "lora_ga"];
 
-/// The parts of `adapter_config.json` that decide what an adapter does. Which modules it has is not among them: PEFT has
-/// five settings for that, and the tensors show the result.
+/// The parts of `adapter_config.json` that decide what an adapter does. Its tensors say which modules it has.
 #[derive(Deserialize)]
 pub(crate) struct Config {
     pub(crate) r: u32,
@@ -64,6 +65,36 @@ impl Config {
                 Err(unusable(path, &reason))
             }
         }
+    }
+
+    /// The setting for which PEFT would not load tensors of the module at `path`, if there is one.
+    pub(crate) fn leaves_out(&self, path: &str) -> Option<&'static str> {
+        // PEFT's rule: a text is a regular expression for the whole path, a list has ends of paths. `None` if it is neither.
+        let matches = |key: &str| match self.others.get(key)? {
+            Value::String(all) if all == "all-linear" => None,
+            Value::String(pattern) => Some(Regex::new(&format!("^(?:{pattern})$")).ok()?.is_match(path)),
+            Value::Array(ends) => {
+                let mut starts = ends.iter().filter_map(|end| path.strip_suffix(end.as_str()?));
+                Some(starts.any(|start| start.is_empty() || start.ends_with('.')))
+            }
+            _ => None,
+        };
+        let in_layers = || {
+            let layer = Value::from(place(path)?.0);
+            // A whole path is adapted in any layer.
+            let is_listed = self.others.get("target_modules")?.as_array()?.contains(&path.into());
+            match self.others.get("layers_to_transform")? {
+                Value::Array(layers) if !layers.is_empty() => Some(is_listed || layers.contains(&layer)),
+                only @ Value::Number(_) => Some(is_listed || *only == layer),
+                _ => None,
+            }
+        };
+        let against = [
+            ("target_modules", matches("target_modules") == Some(false)),
+            ("exclude_modules", matches("exclude_modules") == Some(true)),
+            ("layers_to_transform", in_layers() == Some(false)),
+        ];
+        against.into_iter().find_map(|(setting, leaves_out)| leaves_out.then_some(setting))
     }
 
     fn unsupported_setting(&self) -> Option<&'static str> {

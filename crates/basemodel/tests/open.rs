@@ -267,6 +267,23 @@ fn families_differ_by_switches() {
     );
 }
 
+#[test]
+fn the_outer_configuration_says_whether_a_nested_decoder_has_a_head_of_its_own() {
+    let fixture = Path::new(env!("CARGO_MANIFEST_DIR")).join("../engine/tests/fixtures/variants/gemma3-nested/model");
+    let directory = tempdir().unwrap();
+    std::fs::copy(fixture.join("model.safetensors"), directory.path().join("model.safetensors")).unwrap();
+    let mut config: Value = serde_json::from_slice(&std::fs::read(fixture.join("config.json")).unwrap()).unwrap();
+    for (outer, inner, tied) in [(json!(true), false, true), (json!(false), true, false), (Value::Null, true, false)] {
+        config["tie_word_embeddings"] = outer;
+        config["text_config"]["tie_word_embeddings"] = inner.into();
+        std::fs::write(directory.path().join("config.json"), config.to_string()).unwrap();
+        // The file has no head.
+        let lacks_head =
+            open(directory.path()).err().map(|error| error.to_string().starts_with("tensor lm_head.weight"));
+        assert_eq!(lacks_head, (!tied).then_some(true), "{config}");
+    }
+}
+
 /// A token for padding that came after the model was made: no text uses it, and no row of the embedding table stands for it.
 #[test]
 fn a_tokenizer_may_have_an_added_token_beyond_the_embedding_table() {

@@ -40,8 +40,9 @@ pub struct Swept {
 /// When the adapter cannot be used, or an evaluation fails.
 pub fn run(sweep: &Sweep<'_>, context: Context<'_>) -> Result<Swept, Failure> {
     let reporter = context.reporter;
-    let (saved, source) = adapters::read(sweep.adapter, reporter)?;
+    let (mut saved, source) = adapters::read(sweep.adapter, reporter)?;
     let target = Target::of_adapter(&source, sweep.model)?;
+    saved.delta = saved.delta.on(&ballast_launch::open_model(&target.model, target.revision.as_deref(), reporter)?)?;
     let mut strengths = sweep.strengths.to_vec();
     strengths.sort_by(f64::total_cmp);
     strengths.dedup();

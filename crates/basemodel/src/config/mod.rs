@@ -24,8 +24,8 @@ pub(crate) fn parse(config: &Map<String, Value>, file: &Path) -> Result<Architec
     let outer = outer.with_defaults((family.defaults)());
     refuse_classes(&outer, family)?;
     refuse_variants(&outer)?;
-    // In a multimodal model too, the outer value decides.
-    let tied_embeddings = outer.flag(TIED)?;
+    // In a multimodal model the outer value decides, and transformers takes its `null` for false.
+    let tied_embeddings = outer.flag(TIED)? && !(family.nesting.is_some() && outer.is_null(TIED));
     let fields = match &family.nesting {
         None => outer,
         Some(nesting) => {
